@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub enum Fault {
     /// The link carries no frame in either direction. The network card still has a carrier.
     Cut,
+    /// One cable, counted from 0, is out. Its card has no carrier.
+    Unplug { cable: usize },
     /// Frames that the machine sends arrive later, as with `tc qdisc add dev eth0 root netem delay`.
     Delay { milliseconds: u64 },
     /// Frames that the machine sends are lost, as with `netem loss`.
@@ -36,6 +38,7 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Fault::Unplug { cable } => write!(f, "cable {cable} unplugged"),
             Fault::Cut => f.write_str("link cut"),
             Fault::Delay { milliseconds } => write!(f, "delay {milliseconds} ms"),
             Fault::Loss { percent } => write!(f, "loss {percent} %"),

@@ -29,7 +29,7 @@ pub use machine::{
     Accelerator, Boot, BootLoader, CRASH_WINDOW, Card, Create, Disk, DiskDevice, Firmware, LAB_PREFIX,
     MachineSpec, MachineStatus, Off, POWER_ON, PowerState, QemuProgram, Selected, kvm_works,
 };
-pub use network::{Host, Network};
+pub use network::{CableSpec, Host, Network, Subnet};
 pub use protocol::{ForwardStatus, LabStatus, MachineOrder};
 pub use spec::{DriverSpec, ForwardSpec, LabName, LabSpec};
 pub use supervisor::supervise;

@@ -17,7 +17,38 @@ pub struct Host {
     pub address: Ipv4Addr,
 }
 
-/// One flat network behind one switch.
+/// Another subnet, with a broadcast domain of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Subnet {
+    pub gateway: Ipv4Addr,
+    pub prefix: u8,
+    /// The gateway forwards packets between all routed subnets and the first one.
+    pub routed: bool,
+}
+
+/// A network card of a machine, and the settings of its port of the switch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct CableSpec {
+    pub mac: Mac,
+    /// Slot on the first PCI bus of QEMU.
+    pub slot: Option<u8>,
+    /// The largest MTU that the machine will set.
+    pub mtu: Option<u32>,
+    /// Each VLAN of the port, 0 for frames without a tag, with the machine's address in it.
+    pub vlans: Vec<(u16, Ipv4Addr)>,
+    /// Ports with the same key are one link by 802.3ad.
+    pub lacp_key: Option<u16>,
+}
+
+impl CableSpec {
+    pub fn plain(mac: Mac, address: Ipv4Addr) -> Self {
+        Self { mac, slot: None, mtu: None, vlans: vec![(0, address)], lacp_key: None }
+    }
+}
+
+/// The subnets behind one switch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Network {
@@ -30,6 +61,8 @@ pub struct Network {
     /// More names for DNS, such as the cluster's endpoint.
     #[serde(default)]
     pub names: BTreeMap<String, Ipv4Addr>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<Subnet>,
 }
 
 impl Network {
@@ -51,7 +84,7 @@ impl Network {
     }
 
     pub fn host(&self, mac: Mac) -> Option<&Host> {
-        self.hosts.iter().find(|host| host.mac == mac)
+        self.hosts.iter().find(|host| host.mac == mac && self.contains(host.address))
     }
 
     /// The address of a name, which has no final dot. Case does not matter.
@@ -75,6 +108,7 @@ pub(crate) mod tests {
         Network {
             gateway: Ipv4Addr::new(10, 77, 0, 1),
             prefix: 24,
+            others: Vec::new(),
             hosts: vec![host("lb1", 1, 10), host("w1", 2, 21)],
             names: BTreeMap::from([("api.demo.internal".to_owned(), Ipv4Addr::new(10, 77, 0, 10))]),
         }

@@ -99,6 +99,7 @@ impl Scene {
         fs::write(&kernel, format!("#!/bin/sh\n{script}\n"))?;
         fs::set_permissions(&kernel, fs::Permissions::from_mode(0o755))?;
         let machine = MachineSpec {
+            cables: Vec::new(),
             name: "m1".into(),
             boot: Boot::Disk { kernel, cmdline: String::new() },
             disks: vec![Disk::created("data.img", Create::Blank { bytes: 1 << 20 })],
@@ -113,6 +114,7 @@ impl Scene {
             name: name.parse()?,
             driver: DriverSpec::Uml {},
             network: Network {
+                others: Vec::new(),
                 gateway: Ipv4Addr::new(10, 77, 0, 1),
                 prefix: 24,
                 hosts: vec![],

@@ -98,7 +98,12 @@ impl FakeMachine {
         assert_eq!(header.machine.as_str(), self.name);
         let before = self.serial.swap(header.serial, Ordering::Relaxed);
         assert!(header.serial >= before, "machines refuse lower serials");
-        json!(ConfigChange { serial: header.serial, changes: header.serial > before, reboot_because: None })
+        json!(ConfigChange {
+            serial: header.serial,
+            changes: header.serial > before,
+            reboot_because: None,
+            confirm_within_ms: None
+        })
     }
 
     fn serial(&self) -> u64 {

@@ -68,14 +68,20 @@ impl Machine {
             "/v1/status" => json(&self.status(serial)),
             "/v1/services" => json(&Services { services: Vec::new() }),
             "/v1/certificates" => json(&Certificates { certificates: Vec::new() }),
-            "/v1/config" if is_order => {
+            "/v1/config/trial" if body.is_empty() => json(&()),
+            "/v1/config/trial" if is_order => {
                 let text = String::from_utf8(body.to_vec()).unwrap();
                 let new = text
                     .lines()
                     .find_map(|line| line.split_once(" serial ")?.1.split(' ').next()?.parse().ok())
                     .unwrap();
                 self.serial.store(new, Ordering::Relaxed);
-                json(&ConfigChange { serial: new, changes: new > serial, reboot_because: None })
+                json(&ConfigChange {
+                    serial: new,
+                    changes: new > serial,
+                    reboot_because: None,
+                    confirm_within_ms: None,
+                })
             }
             "/v1/etcd" => {
                 json(&Etcd { member: Some(member(&self.name)), snapshots: Vec::new(), copied: None })

@@ -6,6 +6,8 @@ use std::ops::Range;
 pub const HEAD: u64 = 4096;
 /// In `.osrel`: the system ignores settings of its machine's config that it does not know. Those of 35c7354 refuse them.
 pub const IGNORES_SETTINGS: &str = "SLIPWAY_IGNORES=settings";
+/// In `.osrel`, before the newest schema of machine configs that the system reads. Systems without it read 2 at most.
+pub const READS_SCHEMA: &str = "SLIPWAY_SCHEMA=";
 /// Sections begin at multiples of this.
 const ALIGNMENT: usize = 512;
 /// Offset of the PE header.

@@ -37,7 +37,7 @@ pub struct Service {
     pub address: Ipv4Addr,
     pub http_port: u16,
     /// Assigns addresses, too.
-    pub subnet: Option<Subnet>,
+    pub subnets: Vec<Subnet>,
 }
 
 /// The settings of machines that get their address from this server.
@@ -132,10 +132,12 @@ pub fn answer(datagram: &[u8], port: Port, machines: &Machines, service: &Servic
     let mac = <[u8; 6]>::try_from(request.chaddr()).ok().map(Mac);
     let client = Identity { macs: mac.into_iter().collect(), uuid: options.uuid(), serial: None };
     let machine = machines.find(&client);
-    if machine.is_none() && (service.subnet.is_some() || !machines.some_have_only_a_serial()) {
+    if machine.is_none() && (!service.subnets.is_empty() || !machines.some_have_only_a_serial()) {
         return Err(Ignored::UnknownMachine(client));
     }
-    let reply = match (port, &service.subnet, machine) {
+    let subnet = machine
+        .and_then(|machine| service.subnets.iter().find(|subnet| subnet.network.contains(&machine.address)));
+    let reply = match (port, subnet, machine) {
         (Port::Dhcp, Some(subnet), Some(machine)) => {
             lease(&request, kind, &options, machine, firmware, subnet, service)
         }
@@ -154,7 +156,7 @@ fn concerns(kind: MessageType, port: Port, boots: bool, options: &Options, servi
     let is_for_other = options.server.is_some_and(|server| server != service.address);
     match port {
         Port::BootServer => boots && kind == MessageType::Request,
-        Port::Dhcp if service.subnet.is_some() => {
+        Port::Dhcp if !service.subnets.is_empty() => {
             !is_for_other && matches!(kind, MessageType::Discover | MessageType::Request)
         }
         Port::Dhcp => boots && kind == MessageType::Discover,
@@ -276,7 +278,7 @@ mod tests {
             resolvers: vec![SERVER],
             time_servers: vec![],
         });
-        Service { address: SERVER, http_port: 8080, subnet }
+        Service { address: SERVER, http_port: 8080, subnets: subnet.into_iter().collect() }
     }
 
     fn request(kind: MessageType, mac: Mac, firmware: Option<(&str, u16)>) -> Message {

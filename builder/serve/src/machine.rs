@@ -5,6 +5,7 @@
 use std::fmt;
 use std::net::Ipv4Addr;
 
+use machine_config::link::Link;
 use machine_config::mac::Mac;
 use uuid::Uuid;
 
@@ -32,6 +33,8 @@ pub struct Machine {
     pub role: String,
     pub address: Ipv4Addr,
     pub mac: Option<Mac>,
+    /// The bond or VLAN over which the machine asks for its config.
+    pub link: Link,
     pub uuid: Option<Uuid>,
     pub serial: Option<String>,
 }
@@ -84,6 +87,7 @@ pub(crate) mod tests {
             role: "lb".to_owned(),
             address: Ipv4Addr::new(10, 77, 0, address),
             mac: None,
+            link: Link::default(),
             uuid: None,
             serial: None,
         }

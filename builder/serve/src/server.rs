@@ -48,7 +48,7 @@ pub struct Settings {
     pub address: Ipv4Addr,
     pub http_port: u16,
     /// For a server that also assigns addresses.
-    pub subnet: Option<Subnet>,
+    pub subnets: Vec<Subnet>,
     pub machines: Machines,
     /// The output directory of `slipway build`.
     pub images: PathBuf,
@@ -106,7 +106,7 @@ impl Server {
         // Another program may use these ports at other addresses of this host.
         let own =
             |port| SocketAddrV4::new(if interface.is_some() { settings.address } else { *listen }, port);
-        let dhcp = match settings.subnet {
+        let dhcp = match settings.subnets.first() {
             Some(_) => socket::udp("DHCP", at(ports.dhcp), interface)?,
             None => socket::beside_dhcp_server(at(ports.dhcp), interface)?,
         };
@@ -132,7 +132,7 @@ impl Server {
             service: Service {
                 address: settings.address,
                 http_port: settings.http_port,
-                subnet: settings.subnet,
+                subnets: settings.subnets,
             },
         });
         let mut tasks = JoinSet::new();

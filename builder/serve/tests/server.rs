@@ -36,6 +36,7 @@ impl Fixture {
         std::fs::write(pxe.join("ipxe.efi"), vec![7; 3000]).unwrap();
         std::fs::write(directory.path().join("lb1.slipway"), "a signed config").unwrap();
         let machine = Machine {
+            link: Default::default(),
             name: "lb1".to_owned(),
             role: "lb".to_owned(),
             address: [10, 77, 0, 10].into(),
@@ -49,7 +50,7 @@ impl Fixture {
             interface: None,
             address: Ipv4Addr::LOCALHOST,
             http_port: 8080,
-            subnet: None,
+            subnets: Vec::new(),
             machines: Machines(vec![machine]),
             images: directory.path().to_owned(),
             kernel_arguments: vec!["quiet".to_owned()],

@@ -40,3 +40,6 @@ pub const STALLED_WITHIN: Duration = Duration::from_secs(75);
 pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(20);
 /// Forces clients to authenticate again.
 pub const CONNECTION_AGE_MAX: Duration = Duration::from_secs(12 * 3600);
+
+/// A machine returns to its old network settings if the new ones are not confirmed in this time.
+pub const CONFIRM_WITHIN: Duration = Duration::from_secs(60);

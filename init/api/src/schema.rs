@@ -68,7 +68,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     }
     if let Some(body) = body(route.verb, schemas) {
         let (kind, required) = match route.verb {
-            Verb::Configure => ("text/plain", true),
+            Verb::Configure | Verb::TryConfig => ("text/plain", true),
             verb => ("application/json", matches!(verb, Verb::Signal | Verb::EtcdRestore | Verb::WipeDisk)),
         };
         operation["requestBody"] = json!({ "required": required, "content": { kind: { "schema": body } } });
@@ -101,7 +101,7 @@ fn content(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         Verb::Network => schemas.subschema_for::<reply::Network>(),
         Verb::Boot => schemas.subschema_for::<reply::Boot>(),
         Verb::Config => schemas.subschema_for::<reply::Config>(),
-        Verb::Configure => schemas.subschema_for::<reply::ConfigChange>(),
+        Verb::Configure | Verb::TryConfig => schemas.subschema_for::<reply::ConfigChange>(),
         Verb::Certificates => schemas.subschema_for::<reply::Certificates>(),
         Verb::Start
         | Verb::Stop
@@ -136,7 +136,7 @@ fn body(verb: Verb, schemas: &mut SchemaGenerator) -> Option<Value> {
         Verb::ResetMachine => schemas.subschema_for::<request::ResetRequest>(),
         Verb::WipeDisk => schemas.subschema_for::<request::WipeRequest>(),
         // A signed config.
-        Verb::Configure => schemas.subschema_for::<String>(),
+        Verb::Configure | Verb::TryConfig => schemas.subschema_for::<String>(),
         Verb::EtcdRemove => schemas.subschema_for::<request::EtcdRemoveRequest>(),
         Verb::EtcdSnapshot => schemas.subschema_for::<request::EtcdSnapshotRequest>(),
         Verb::EtcdRestore => schemas.subschema_for::<request::EtcdRestoreRequest>(),

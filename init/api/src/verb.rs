@@ -100,6 +100,7 @@ table! {
     Boot: Get "/v1/boot", Reader, Document, "Show boot times";
     Config: Get "/v1/config", Reader, Document, "Show the machine config without secrets";
     Configure: Post "/v1/config", Admin, Document, "Give the machine a newer signed config";
+    TryConfig: Post "/v1/config/trial", Admin, Document, "Give the machine a newer signed config, and let it try new network settings first";
     Certificates: Get "/v1/certificates", Reader, Document, "List certificates and when they expire";
     Etcd: Get "/v1/etcd", Reader, Document, "Show the etcd member and its stored snapshots";
     EtcdDefrag: Post "/v1/etcd/defrag", Operator, Document, "Release unused space of the etcd member";

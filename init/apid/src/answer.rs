@@ -112,7 +112,8 @@ impl Api {
             let reply = timeout(within, self.upload(verb, body)).await.map_err(late)??;
             return Ok(answer("application/json", full(reply)));
         }
-        let most = if verb == Verb::Configure { CONFIG_BYTES_MAX } else { BODY_BYTES_MAX };
+        let most =
+            if matches!(verb, Verb::Configure | Verb::TryConfig) { CONFIG_BYTES_MAX } else { BODY_BYTES_MAX };
         let body = read_body(body, most).await?;
         let replying = async {
             Ok(match verb.route().shape {

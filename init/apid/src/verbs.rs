@@ -77,7 +77,8 @@ impl Api {
             Verb::Network => document(&self.network().await?),
             Verb::Boot => document(&self.boot().await?),
             Verb::Config => document(&self.config().await?.ok_or_else(no_config)?),
-            Verb::Configure => self.configure(body, client).await,
+            Verb::Configure => self.configure(paths::CONFIG_SOCKET, body, client).await,
+            Verb::TryConfig => self.configure(paths::CONFIG_TRIAL_SOCKET, body, client).await,
             Verb::Certificates => document(&Certificates {
                 certificates: self.certificates().await?.iter().map(ExpiringCert::shown).collect(),
             }),
@@ -232,10 +233,15 @@ impl Api {
         self.read_host(|host| config::parse(&host.text(paths::MACHINE_REDACTED))).await
     }
 
-    async fn configure(&self, envelope: &[u8], client: &Client) -> Result<Bytes, ApiError> {
+    async fn configure(
+        &self,
+        socket: &'static str,
+        envelope: &[u8],
+        client: &Client,
+    ) -> Result<Bytes, ApiError> {
         tracing::info!(client = client.name, bytes = envelope.len(), "request: use another config");
         let envelope = envelope.to_vec();
-        match blocking(move || config::offer(Path::new(paths::CONFIG_SOCKET), &envelope)).await? {
+        match blocking(move || config::offer(Path::new(socket), &envelope)).await? {
             Ok(Ok(change)) => document(&change),
             Ok(Err(refusal)) => Err(ApiError::new(ErrorCode::Refused, refusal)),
             Err(error) => {

@@ -64,3 +64,6 @@ pub const ETCD_SNAPSHOT_STORE: &str = "/run/slipway/pki/etcd-snapshot-store.json
 pub const HAPROXY: &str = "/run/slipway/haproxy";
 /// Configuration files of Kubernetes components.
 pub const KUBERNETES: &str = "/run/kubernetes";
+
+/// Like [`CONFIG_SOCKET`], for configs whose network settings the machine tries first.
+pub const CONFIG_TRIAL_SOCKET: &str = "/run/slipway/config/trial-socket";

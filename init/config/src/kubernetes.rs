@@ -5,6 +5,8 @@ use std::fmt;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+use crate::is_default;
+
 /// A setting with its default value is not written, so that machines with an older version accept the config.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -70,10 +72,6 @@ impl Default for Included {
     fn default() -> Self {
         Self(true)
     }
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 /// A level of Kubernetes' Pod Security Standards.

@@ -5,6 +5,8 @@ pub mod encryption;
 pub mod etcd_quota;
 pub mod first_release;
 pub mod kubernetes;
+pub mod link;
+pub mod log;
 pub mod mac;
 pub mod machine;
 pub mod name;
@@ -23,3 +25,8 @@ pub use admission::{Refusal, admit};
 pub use machine::{MachineConfig, PlainConfig};
 pub use name::{ClusterId, ClusterName, MachineName, Part, RoleName, ServiceName};
 pub use span::Span;
+
+/// Default values are not written, so that machines with an older version accept the config.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use ipnet::Ipv4Net;
@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::encryption::EncryptionKeys;
 use crate::etcd_quota::EtcdQuota;
 use crate::kubernetes::Kubernetes;
-use crate::mac;
+use crate::link::{ExtraAddress, ExtraNetwork, Link, Route, Traffic};
+pub use crate::log::{Log, SyslogServer};
 use crate::name::{ClusterId, ClusterName, MachineName, Part, RoleName};
 use crate::node_label::Taint;
 use crate::pem::{Authority, Certificate, PrivateKey, PublicKey, Secret};
@@ -23,9 +24,10 @@ use crate::registry::Registries;
 use crate::snapshot_store::SnapshotStore;
 use crate::span::Span;
 use crate::system::System;
+use crate::{is_default, mac};
 
 /// The newest schema that this crate reads.
-pub const SCHEMA: u32 = 2;
+pub const SCHEMA: u32 = 3;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
@@ -112,6 +114,12 @@ pub struct Network {
     /// DNS names of more SNTP servers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub time_server_names: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub link: Link,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub routes: Vec<Route>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub extra: Vec<ExtraNetwork>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -177,6 +185,8 @@ pub struct Machine {
     /// Taints of its Node, besides that of control planes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub taints: BTreeSet<Taint>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub extra: Vec<ExtraAddress>,
 }
 
 /// Selects a disk, for example `{ serial = "S4EWNX0M" }`.
@@ -385,81 +395,23 @@ pub struct BootstrapToken {
     pub secret: Secret,
 }
 
-/// Log forwarding.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-// `RawLog` has the same keys.
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(!try_from))]
-#[serde(deny_unknown_fields, rename_all = "kebab-case", try_from = "RawLog")]
-pub struct Log {
-    /// A syslog server (RFC 5424): `tcp://HOST:PORT` or `tls://HOST:PORT`.
-    #[cfg_attr(feature = "schema", schemars(example = &"tls://logs.example:6514"))]
-    pub forward: SyslogServer,
-    /// PEM text of the CA that issued the server's certificate. Required for TLS, and only then allowed.
-    #[cfg_attr(feature = "schema", schemars(example = crate::pem::EXAMPLE))]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ca: Option<Certificate>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct RawLog {
-    forward: SyslogServer,
-    #[serde(default)]
-    ca: Option<Certificate>,
-}
-
-impl TryFrom<RawLog> for Log {
-    type Error = &'static str;
-    fn try_from(raw: RawLog) -> Result<Self, Self::Error> {
-        if raw.forward.tls != raw.ca.is_some() {
-            return Err("`ca` is required with a tls:// server, and not allowed with a tcp:// server");
-        }
-        Ok(Self { forward: raw.forward, ca: raw.ca })
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(try_from = "String", into = "String")]
-pub struct SyslogServer {
-    pub tls: bool,
-    /// A DNS name or an address.
-    pub host: String,
-    pub port: u16,
-}
-
-impl TryFrom<String> for SyslogServer {
-    type Error = String;
-    fn try_from(text: String) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not tcp://HOST:PORT or tls://HOST:PORT");
-        let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
-        let (host, port) = rest.rsplit_once(':').ok_or_else(wrong)?;
-        let tls = match scheme {
-            "tcp" => false,
-            "tls" => true,
-            _ => return Err(wrong()),
-        };
-        let fits = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
-        if host.is_empty() || !host.chars().all(fits) {
-            return Err(wrong());
-        }
-        let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(wrong)?;
-        Ok(Self { tls, host: host.to_owned(), port })
-    }
-}
-
-impl From<SyslogServer> for String {
-    fn from(server: SyslogServer) -> Self {
-        let scheme = if server.tls { "tls" } else { "tcp" };
-        format!("{scheme}://{}:{}", server.host, server.port)
-    }
-}
-
 impl MachineConfig {
     /// The lowest schema that is safe: machines that know only lower ones would ignore necessary settings.
     #[must_use]
-    pub fn oldest_schema(kubernetes: &Kubernetes) -> u32 {
-        if kubernetes.is_safe_to_ignore() { 1 } else { 2 }
+    pub fn oldest_schema(&self) -> u32 {
+        let has_extra = self.cluster.machines.iter().any(|machine| !machine.extra.is_empty());
+        if has_extra || !self.network.is_plain() || !self.network.routes.is_empty() {
+            return 3;
+        }
+        let is_node = self.parts.kubernetes_ca().is_some();
+        if is_node && !self.cluster.kubernetes.is_safe_to_ignore() { 2 } else { 1 }
+    }
+
+    /// This machine's address in the network that carries `traffic`.
+    pub fn address_for(&self, traffic: Traffic) -> Ipv4Addr {
+        self.cluster
+            .machine(&self.header.machine)
+            .map_or(self.network.address, |own| own.address_for(traffic))
     }
 
     /// Parses a payload, after its signature has been verified. Unknown settings are refused; see [`crate::newer`].
@@ -491,7 +443,24 @@ impl PlainConfig {
     }
 }
 
+impl Network {
+    /// Whether the machine has one card without further settings.
+    pub fn is_plain(&self) -> bool {
+        is_default(&self.link) && self.extra.is_empty()
+    }
+}
+
 impl Machine {
+    /// The machine's address in the network that carries `traffic`.
+    pub fn address_for(&self, traffic: Traffic) -> Ipv4Addr {
+        let mut extra = self.extra.iter().filter(|extra| extra.carries.contains(&traffic));
+        let address = extra.find_map(|extra| match extra.address {
+            IpAddr::V4(address) => Some(address),
+            IpAddr::V6(_) => None,
+        });
+        address.unwrap_or(self.address)
+    }
+
     /// Whether the machine runs a kubelet.
     pub fn is_node(&self) -> bool {
         self.parts.iter().any(|part| part.is_node())

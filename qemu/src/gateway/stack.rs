@@ -46,17 +46,19 @@ impl std::fmt::Debug for Stack {
 
 impl Stack {
     pub(super) fn new(fabric: Rc<RefCell<Fabric>>) -> Self {
-        let (address, prefix) = fabric.borrow().gateway();
+        let gateways = fabric.borrow().gateways();
         let frames = fabric.borrow().inbox_filled();
         let mut port = Port::new(fabric);
         let mut config = Config::new(HardwareAddress::Ip);
         config.random_seed = RandomState::new().hash_one(std::process::id());
         let mut interface = Interface::new(config, &mut port, smoltcp::time::Instant::ZERO);
         interface.update_ip_addrs(|addresses| {
-            // The list is empty, so this cannot fail.
-            let _ = addresses.push(IpCidr::new(IpAddress::Ipv4(address), prefix));
+            for (address, prefix) in &gateways {
+                // The list has room for eight. Connections to further subnets come from the first address.
+                let _ = addresses.push(IpCidr::new(IpAddress::Ipv4(*address), *prefix));
+            }
         });
-        let spread = RandomState::new().hash_one(address) % u64::from(u16::MAX - FIRST_PORT);
+        let spread = RandomState::new().hash_one(gateways) % u64::from(u16::MAX - FIRST_PORT);
         Stack {
             interface,
             sockets: SocketSet::new(Vec::new()),

@@ -44,6 +44,11 @@ pub(crate) trait Driver: std::fmt::Debug {
         None
     }
 
+    /// Sets the carrier of a card, unless the guest learns it from the switch.
+    fn set_carrier<'a>(&'a self, _place: &'a Place, _cable: usize, _on: bool) -> Pending<'a, Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Resets the guest. Only called if `abilities` includes it.
     fn reset_in_place<'a>(&'a self, place: &'a Place) -> Pending<'a, Result<()>>;
 }

@@ -32,9 +32,9 @@ impl Place {
         self.kept.join(UEFI_VARIABLES)
     }
 
-    /// The socket of the machine's port of the switch.
-    pub fn cable(&self) -> PathBuf {
-        self.run.join("net")
+    /// The socket of a port of the switch.
+    pub fn cable(&self, number: usize) -> PathBuf {
+        self.run.join(if number == 0 { "net".to_owned() } else { format!("net{number}") })
     }
 
     /// Emptied before each start.

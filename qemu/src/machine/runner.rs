@@ -134,11 +134,19 @@ impl Machine {
                 self.delay_disks(pid, milliseconds).await?;
                 Ok(())
             }
-            Fault::Cut | Fault::Delay { .. } | Fault::Loss { .. } | Fault::Clock { .. } => return Ok(()),
+            Fault::Unplug { .. }
+            | Fault::Cut
+            | Fault::Delay { .. }
+            | Fault::Loss { .. }
+            | Fault::Clock { .. } => return Ok(()),
         };
         done.doing(|| format!("adding a fault to {}", self.name()))?;
         fault.add_to(&mut self.status.borrow_mut().faults);
         Ok(())
+    }
+
+    pub(crate) async fn set_carrier(&self, cable: usize, on: bool) -> Result<()> {
+        if self.is_off() { Ok(()) } else { self.driver.set_carrier(&self.place, cable, on).await }
     }
 
     async fn delay_disks(&self, pid: u32, milliseconds: u64) -> Result<()> {

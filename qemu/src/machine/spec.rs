@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::Mac;
+use crate::{CableSpec, Mac};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -160,12 +160,25 @@ pub struct MachineSpec {
     pub card: Card,
     /// DHCP reserves it for the machine.
     pub address: Ipv4Addr,
+    /// Default: one, with `mac` and `address`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cables: Vec<CableSpec>,
     /// Pins the machine to a CPU of the host.
     #[serde(default)]
     pub cpu: Option<usize>,
     /// Virtual CPUs. User-mode Linux has one.
     #[serde(default = "one")]
     pub vcpus: usize,
+}
+
+impl MachineSpec {
+    pub(crate) fn cables(&self) -> Vec<CableSpec> {
+        if self.cables.is_empty() {
+            vec![CableSpec::plain(self.mac, self.address)]
+        } else {
+            self.cables.clone()
+        }
+    }
 }
 
 fn one() -> usize {

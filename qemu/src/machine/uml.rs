@@ -67,9 +67,12 @@ impl Driver for Uml {
             let flag = if disk.read_only { "r" } else { "" };
             arguments.push(option(&format!("ubd{number}{flag}="), &place.disk(disk)));
         }
-        let mut card = option("vec0:transport=bess,dst=", &place.cable());
-        card.push(format!(",mac={}", spec.mac));
-        arguments.push(card);
+        for (number, cable) in spec.cables().iter().enumerate() {
+            let mut card = option(&format!("vec{number}:transport=bess,dst="), &place.cable(number));
+            card.push(format!(",mac={}", cable.mac));
+            card.push(cable.mtu.map(|mtu| format!(",mtu={mtu}")).unwrap_or_default());
+            arguments.push(card);
+        }
         // `quiet` hides the messages of User-mode Linux about its host. The guest's own log level follows.
         arguments.extend(["con=null", "con0=null,fd:1", "quiet"].map(OsString::from));
         arguments.extend(cmdline.split_ascii_whitespace().map(OsString::from));
@@ -156,6 +159,7 @@ mod tests {
     /// The command line of a machine.
     fn words(boot: Boot) -> Vec<String> {
         let spec = MachineSpec {
+            cables: Vec::new(),
             name: "w1".into(),
             boot,
             disks: vec![

@@ -41,7 +41,7 @@ struct Reply {
 /// Where a datagram came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Client {
-    mac: Mac,
+    pub(crate) mac: Mac,
     /// Unspecified before DHCP has assigned one.
     address: Ipv4Addr,
     port: u16,

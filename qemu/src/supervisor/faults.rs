@@ -13,6 +13,12 @@ pub(super) async fn add(lab: &Lab, name: &str, fault: Fault) -> Result<(), Strin
         Fault::Pause | Fault::DiskErrors | Fault::DiskDelay { .. } => {
             machine.add_fault(fault).await.map_err(|error| chain(&error))?;
         }
+        Fault::Unplug { cable } => {
+            if !lab.switch.set_carrier(name, cable, false) {
+                return Err(format!("{name} has no cable {cable}: they are counted from 0"));
+            }
+            machine.set_carrier(cable, false).await.map_err(|error| chain(&error))?;
+        }
         Fault::Cut | Fault::Delay { .. } | Fault::Loss { .. } | Fault::Clock { .. } => {
             lab.switch.add_fault(name, fault);
         }
@@ -48,6 +54,12 @@ pub(super) async fn clear(lab: &Lab, name: Option<&str>) -> Result<(), String> {
         }
         lab.switch.clear_faults(&machine.name());
         machine.clear_faults().await.map_err(|error| chain(&error))?;
+        for fault in lab.switch.faults(&machine.name()) {
+            if let Fault::Unplug { cable } = fault {
+                lab.switch.set_carrier(&machine.name(), cable, true);
+                machine.set_carrier(cable, true).await.map_err(|error| chain(&error))?;
+            }
+        }
         machine.note("faults cleared");
     }
     Ok(())

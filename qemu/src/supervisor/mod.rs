@@ -166,7 +166,9 @@ async fn build(
             Rc::clone(&reaper),
             spec.restart_line.clone(),
         )?;
-        switch.open_port(&machine.name, &place.cable(), driver.framing())?;
+        for (number, cable) in machine.cables().iter().enumerate() {
+            switch.open_port(&machine.name, &place.cable(number), driver.framing(), cable)?;
+        }
         machines.push(made);
     }
     Ok(Lab {

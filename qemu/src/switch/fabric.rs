@@ -16,14 +16,18 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
 
 use super::faults::{Fate, LinkFaults};
+use super::lacp::Actor;
 use super::pcap::Pcap;
+use super::subnets::{SubnetId, Subnets};
 use super::table::{Route, Table};
+use super::vlans::{self, Vlans};
 use super::wire::{Framing, Sent, Wire};
 use crate::services::{self, Client, Datagram};
-use crate::{Fault, Mac, Network};
+use crate::{CableSpec, Fault, Mac, Network};
 
 /// Destination, source and type.
 pub(crate) const ETHERNET_HEADER: usize = 14;
+const IPV4: [u8; 2] = [0x08, 0x00];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct PortId(pub(super) usize);
@@ -63,12 +67,17 @@ struct Port {
     wire: Option<Wire>,
     delayed: Sender<Delayed>,
     stats: PortStats,
+    vlans: Vlans,
+    has_carrier: bool,
+    lacp_key: Option<u16>,
+    /// LACP has made the port a part of its machine's link.
+    is_aggregated: bool,
 }
 
 /// All ports of one switch.
 #[derive(Debug)]
 pub(crate) struct Fabric {
-    network: Rc<Network>,
+    subnets: Subnets,
     ports: Vec<Port>,
     table: Table,
     faults: LinkFaults,
@@ -83,12 +92,12 @@ pub(crate) struct Fabric {
 }
 
 impl Fabric {
-    pub(super) fn new(network: Rc<Network>, pcap: Option<Pcap>) -> Self {
+    pub(super) fn new(network: Network, pcap: Option<Pcap>) -> Self {
         let mut table = Table::default();
         table.learn(Network::GATEWAY_MAC, PortId::GATEWAY);
         Fabric {
             neighbours: network.hosts.iter().map(|host| (host.address, host.mac)).collect(),
-            network,
+            subnets: Subnets::new(network),
             ports: Vec::new(),
             table,
             faults: LinkFaults::default(),
@@ -101,35 +110,66 @@ impl Fabric {
     }
 
     /// Adds a port. The caller passes the received frames to `carry` when their time has come.
-    pub(super) fn add_port(&mut self, name: String) -> (PortId, Receiver<Delayed>) {
+    pub(super) fn add_port(
+        &mut self,
+        name: String,
+        cable: Option<&CableSpec>,
+    ) -> (PortId, Receiver<Delayed>) {
         let (delayed, receiver) = channel(DELAYED_LIMIT);
-        self.ports.push(Port { name, wire: None, delayed, stats: PortStats::default() });
+        let mut vlans = vec![(0, SubnetId::FIRST)];
+        if let Some(cable) = cable {
+            vlans.clear();
+            for (tag, address) in &cable.vlans {
+                vlans.extend(self.subnets.containing(*address).map(|subnet| (*tag, subnet)));
+                self.neighbours.entry(*address).or_insert(cable.mac);
+            }
+        }
+        self.ports.push(Port {
+            name,
+            wire: None,
+            delayed,
+            stats: PortStats::default(),
+            vlans: Vlans::new(vlans),
+            has_carrier: true,
+            lacp_key: cable.and_then(|cable| cable.lacp_key),
+            is_aggregated: false,
+        });
         (PortId(self.ports.len() - 1), receiver)
     }
 
-    fn port(&self, name: &str) -> Option<PortId> {
-        self.ports.iter().position(|port| port.name == name).map(PortId)
+    /// In the order of the machine's cables.
+    fn ports_of(&self, machine: &str) -> Vec<PortId> {
+        (0..).zip(&self.ports).filter(|(_, port)| port.name == machine).map(|(n, _)| PortId(n)).collect()
     }
 
     pub(super) fn add_fault(&mut self, name: &str, fault: Fault) {
-        if let Some(port) = self.port(name) {
-            self.faults.add(port, fault);
-        }
+        self.ports_of(name).into_iter().for_each(|port| self.faults.add(port, fault));
     }
 
     pub(super) fn clear_faults(&mut self, name: &str) {
-        if let Some(port) = self.port(name) {
-            self.faults.clear(port);
-        }
+        self.ports_of(name).into_iter().for_each(|port| self.faults.clear(port));
     }
 
-    pub(super) fn faults(&self, name: &str) -> &[Fault] {
-        self.port(name).map_or(&[], |port| self.faults.of(port))
+    pub(super) fn faults(&self, name: &str) -> Vec<Fault> {
+        let shared = self.ports_of(name).first().map_or(&[][..], |port| self.faults.of(*port));
+        let cables = self.ports.iter().filter(|port| port.name == name).enumerate();
+        let unplugged =
+            cables.filter(|(_, port)| !port.has_carrier).map(|(cable, _)| Fault::Unplug { cable });
+        shared.iter().copied().chain(unplugged).collect()
+    }
+
+    pub(super) fn set_carrier(&mut self, name: &str, cable: usize, on: bool) -> Option<()> {
+        let id = *self.ports_of(name).get(cable)?;
+        let port = self.ports.get_mut(id.0)?;
+        (port.has_carrier, port.is_aggregated) = (on, false);
+        port.wire.iter_mut().for_each(|wire| wire.send_carrier(on));
+        self.table.forget(id);
+        Some(())
     }
 
     pub(super) fn partition(&mut self, groups: &[Vec<String>]) {
         let group = |(number, names): (usize, &Vec<String>)| {
-            let ports: Vec<_> = names.iter().filter_map(|name| self.port(name)).collect();
+            let ports: Vec<_> = names.iter().flat_map(|name| self.ports_of(name)).collect();
             ports.into_iter().map(move |port| (port, number))
         };
         let groups = groups.iter().enumerate().flat_map(group).collect();
@@ -151,9 +191,12 @@ impl Fabric {
         socket: Rc<AsyncFd<OwnedFd>>,
         framing: Framing,
     ) -> Rc<Notify> {
-        let wire = Wire::new(socket, framing);
+        let mut wire = Wire::new(socket, framing);
         let backlog = wire.backlog();
         if let Some(port) = self.ports.get_mut(port.0) {
+            if !port.has_carrier {
+                wire.send_carrier(false);
+            }
             port.wire = Some(wire);
         }
         backlog
@@ -164,7 +207,7 @@ impl Fabric {
         if let Some(found) = self.ports.get_mut(port.0)
             && found.wire.as_ref().is_some_and(|wire| wire.is(socket))
         {
-            found.wire = None;
+            (found.wire, found.is_aggregated) = (None, false);
             self.table.forget(port);
         }
     }
@@ -174,7 +217,7 @@ impl Fabric {
     }
 
     /// Carries one frame, unless the sender's link has a fault.
-    pub(crate) fn forward(&mut self, from: PortId, frame: &[u8]) {
+    pub(super) fn forward(&mut self, from: PortId, frame: &[u8]) {
         match self.faults.on_sent(from, random) {
             Fate::Carry => self.carry(from, frame),
             Fate::Drop => {}
@@ -190,62 +233,91 @@ impl Fabric {
     }
 
     pub(super) fn carry(&mut self, from: PortId, frame: &[u8]) {
-        let Some((destination, source)) = addresses(frame) else { return };
-        if let Some(port) = self.ports.get_mut(from.0) {
-            port.stats.received += 1;
+        let Some((_, source)) = addresses(frame) else { return };
+        let Some(port) = self.ports.get_mut(from.0).filter(|port| port.has_carrier) else { return };
+        port.stats.received += 1;
+        if let Some(actor) = Actor::of(frame) {
+            if let (Some(key), Some(wire)) = (port.lacp_key, &mut port.wire) {
+                port.is_aggregated = actor.is_collecting();
+                wire.send(&actor.answer(key, u16::try_from(from.0 + 1).unwrap_or(u16::MAX)));
+            }
+            return;
         }
-        self.capture(frame);
+        let Some((subnet, frame)) = port.vlans.receive(frame) else { return };
         // A machine that uses the gateway's MAC address must not cut the others off from the gateway.
         if source != Network::GATEWAY_MAC {
             self.table.learn(source, from);
         }
+        self.switch(from, subnet, &frame);
+    }
+
+    fn switch(&mut self, from: PortId, subnet: SubnetId, frame: &[u8]) {
+        let Some((destination, _)) = addresses(frame) else { return };
+        self.capture(frame);
         match self.table.route(destination, from) {
             Route::Drop => {}
-            Route::Port(PortId::GATEWAY) => self.deliver_to_gateway(from, frame),
-            Route::Port(port) => self.deliver(from, port, frame),
+            Route::Port(PortId::GATEWAY) => self.deliver_to_gateway(from, subnet, frame),
+            Route::Port(port) => self.deliver(from, port, subnet, frame),
             Route::Flood => {
-                for port in 0..self.ports.len() {
-                    if PortId(port) != from {
-                        self.deliver(from, PortId(port), frame);
+                for port in (0..self.ports.len()).map(PortId) {
+                    if port == self.representative(port) && port != self.representative(from) {
+                        self.deliver(from, port, subnet, frame);
                     }
                 }
                 if from != PortId::GATEWAY && destination == Mac::BROADCAST {
-                    self.deliver_to_gateway(from, frame);
+                    self.deliver_to_gateway(from, subnet, frame);
                 }
             }
         }
     }
 
-    fn deliver(&mut self, from: PortId, port: PortId, frame: &[u8]) {
+    /// One port of an aggregated link gets its flooded frames. Until LACP runs, each port stands for itself.
+    fn representative(&self, id: PortId) -> PortId {
+        let Some(key) = self.ports.get(id.0).and_then(|port| port.lacp_key) else { return id };
+        self.ports.iter().position(|port| port.lacp_key == Some(key) && port.is_aggregated).map_or(id, PortId)
+    }
+
+    fn deliver(&mut self, from: PortId, port: PortId, subnet: SubnetId, frame: &[u8]) {
         if !self.faults.connects(from, port) {
             return;
         }
-        let Some(port) = self.ports.get_mut(port.0) else { return };
-        let Some(wire) = &mut port.wire else { return };
-        match wire.send(frame) {
+        let Some(port) = self.ports.get_mut(port.0).filter(|port| port.has_carrier) else { return };
+        let (Some(wire), Some(frame)) = (&mut port.wire, port.vlans.send(subnet, frame)) else { return };
+        match wire.send(&frame) {
             Sent::Now | Sent::Queued => port.stats.sent += 1,
             Sent::Dropped => port.stats.dropped += 1,
         }
     }
 
-    fn deliver_to_gateway(&mut self, from: PortId, frame: &[u8]) {
+    fn deliver_to_gateway(&mut self, from: PortId, subnet: SubnetId, frame: &[u8]) {
+        if vlans::tag(frame).is_some() {
+            return;
+        }
         if let Some((address, mac)) = services::announced(frame)
-            && self.network.contains(address)
+            && self.subnets.get(subnet).contains(address)
+            && mac != Network::GATEWAY_MAC
+            && !mac.is_multicast()
         {
             self.neighbours.insert(address, mac);
         }
-        if self.relay(frame) {
+        let address = ip_destination(frame);
+        let target = address.and_then(|address| self.subnets.route(subnet, address)).unwrap_or(subnet);
+        let network = self.subnets.get(target);
+        if target != subnet && address != Some(network.gateway) {
+            // With the sender's port, so that partitions apply.
+            return self.send_packet(from, &mut frame.to_vec());
+        }
+        if self.relay(frame, network) {
             return;
         }
         if !self.assigns_addresses
-            && services::datagram(frame, &self.network)
-                .is_some_and(|found| found.port == services::DHCP_SERVER)
+            && services::datagram(frame, network).is_some_and(|found| found.port == services::DHCP_SERVER)
         {
             return;
         }
         let now = self.faults.time_for(from, SystemTime::now());
-        match services::consider(frame, &self.network, now) {
-            services::Verdict::Reply(reply) => self.forward(PortId::GATEWAY, &reply),
+        match services::consider(frame, network, now) {
+            services::Verdict::Reply(reply) => self.switch(PortId::GATEWAY, subnet, &reply),
             services::Verdict::Stack if self.inbox.len() < INBOX_LIMIT => {
                 self.inbox.push_back(frame.to_vec());
                 self.inbox_filled.notify_one();
@@ -255,11 +327,11 @@ impl Fabric {
     }
 
     /// Gives a datagram to a service of the host. Returns whether the gateway itself has nothing to do with the frame.
-    fn relay(&self, frame: &[u8]) -> bool {
+    fn relay(&self, frame: &[u8], network: &Network) -> bool {
         if self.relays.is_empty() {
             return false;
         }
-        let Some(datagram) = services::datagram(frame, &self.network) else { return false };
+        let Some(datagram) = services::datagram(frame, network) else { return false };
         let Some(relay) = self.relays.get(&datagram.port) else { return false };
         // The gateway assigns addresses beside a service that tells machines where to boot from.
         let is_shared = datagram.port == services::DHCP_SERVER;
@@ -279,23 +351,31 @@ impl Fabric {
 
     /// Sends a datagram from a port of the gateway.
     pub(crate) fn send_datagram(&mut self, client: Client, port: u16, payload: &[u8]) {
-        if let Some(frame) = services::reply(client, port, payload, &self.network) {
-            self.forward(PortId::GATEWAY, &frame);
+        let first = self.subnets.get(SubnetId::FIRST);
+        let subnet = self.subnets.all().position(|network| network.host(client.mac).is_some()).map(SubnetId);
+        if let Some(frame) = services::reply(client, port, payload, first) {
+            self.switch(PortId::GATEWAY, subnet.unwrap_or(SubnetId::FIRST), &frame);
         }
     }
 
     /// Sends a packet of the gateway's TCP/IP stack. `frame` has room for the Ethernet header before the packet.
     pub(crate) fn send_from_gateway(&mut self, frame: &mut [u8]) {
-        let Some((header, packet)) = frame.split_first_chunk_mut::<ETHERNET_HEADER>() else { return };
-        // RFC 791: the destination is the fifth word of the header.
-        let destination = packet.get(16..20).and_then(|address| <[u8; 4]>::try_from(address).ok());
-        let Some(mac) = destination.and_then(|address| self.neighbours.get(&address.into())) else {
+        let Some(header) = frame.first_chunk_mut::<ETHERNET_HEADER>() else { return };
+        header[12..].copy_from_slice(&IPV4);
+        self.send_packet(PortId::GATEWAY, frame);
+    }
+
+    /// Addresses a frame to the machine that has its packet's destination.
+    fn send_packet(&mut self, from: PortId, frame: &mut [u8]) {
+        let destination = ip_destination(frame);
+        let next = destination
+            .and_then(|address| Some((*self.neighbours.get(&address)?, self.subnets.containing(address)?)));
+        let (Some((mac, subnet)), Some(header)) = (next, frame.first_chunk_mut::<ETHERNET_HEADER>()) else {
             return tracing::debug!(?destination, "no machine has this address");
         };
         header[..6].copy_from_slice(&mac.0);
         header[6..12].copy_from_slice(&Network::GATEWAY_MAC.0);
-        header[12..].copy_from_slice(&[0x08, 0x00]); // IPv4
-        self.forward(PortId::GATEWAY, frame);
+        self.switch(from, subnet, frame);
     }
 
     /// The next frame for the gateway's TCP/IP stack.
@@ -308,9 +388,9 @@ impl Fabric {
         Rc::clone(&self.inbox_filled)
     }
 
-    /// The gateway's address and prefix length.
-    pub(crate) fn gateway(&self) -> (Ipv4Addr, u8) {
-        (self.network.gateway, self.network.prefix)
+    /// The gateway's addresses and prefix lengths.
+    pub(crate) fn gateways(&self) -> Vec<(Ipv4Addr, u8)> {
+        self.subnets.all().map(|network| (network.gateway, network.prefix)).collect()
     }
 
     pub(super) fn stats(&self) -> impl Iterator<Item = (&str, bool, PortStats)> {
@@ -350,4 +430,9 @@ fn addresses(frame: &[u8]) -> Option<(Mac, Mac)> {
     let (source, rest) = rest.split_first_chunk::<6>()?;
     // No stack sends less than a header.
     (rest.len() >= 2).then_some((Mac(*destination), Mac(*source)))
+}
+
+/// RFC 791: the destination is the fifth word of the header.
+fn ip_destination(frame: &[u8]) -> Option<Ipv4Addr> {
+    Some((*frame.get(12..)?.strip_prefix(&IPV4)?.get(16..)?.first_chunk::<4>()?).into())
 }

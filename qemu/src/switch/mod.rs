@@ -1,11 +1,14 @@
-//! The learning switch: a unix socket per machine and a built-in port for the gateway, all on one thread.
+//! The learning switch: a unix socket per cable and a built-in port for the gateway, all on one thread.
 //!
 //! A port outlives its cable: a machine that restarts connects to the same path and replaces its old cable.
 
 mod fabric;
 mod faults;
+mod lacp;
 mod pcap;
+mod subnets;
 mod table;
+mod vlans;
 mod wire;
 
 use std::cell::RefCell;
@@ -25,7 +28,7 @@ use tokio::sync::mpsc::Receiver;
 use tokio::task::{AbortHandle, spawn_local};
 
 use crate::error::{Doing, Result, on};
-use crate::{Fault, Network};
+use crate::{CableSpec, Fault, Network};
 use fabric::Delayed;
 pub use fabric::PortStats;
 pub(crate) use fabric::{ETHERNET_HEADER, Fabric, PortId};
@@ -50,7 +53,7 @@ impl Switch {
     pub fn new(network: Network, capture: Option<&Path>) -> Result<Self> {
         let pcap = capture.map(pcap::Pcap::create).transpose()?;
         let captures = pcap.is_some();
-        let fabric = Rc::new(RefCell::new(Fabric::new(Rc::new(network), pcap)));
+        let fabric = Rc::new(RefCell::new(Fabric::new(network, pcap)));
         let mut tasks = Vec::new();
         if captures {
             let fabric = Rc::clone(&fabric);
@@ -66,7 +69,7 @@ impl Switch {
     }
 
     /// Adds a port, which listens at `path` for the machine's network card.
-    pub fn open_port(&mut self, name: &str, path: &Path, framing: Framing) -> Result<()> {
+    pub fn open_port(&mut self, name: &str, path: &Path, framing: Framing, cable: &CableSpec) -> Result<()> {
         let kind = match framing {
             Framing::Stream => SocketType::STREAM,
             Framing::Message | Framing::Tap => SocketType::SEQPACKET,
@@ -78,15 +81,15 @@ impl Switch {
         bind(&socket, &address).doing(on("binding a socket to", path))?;
         listen(&socket, 4).doing(on("listening at", path))?;
         let listener = crate::sys::watch(socket).doing(on("watching", path))?;
-        let port = self.add_port(name);
+        let port = self.add_port(name, Some(cable));
         let task =
             spawn_local(accept_cables(Rc::clone(&self.fabric), port, listener, framing, name.to_owned()));
         self.tasks.push(task.abort_handle());
         Ok(())
     }
 
-    fn add_port(&mut self, name: &str) -> PortId {
-        let (port, delayed) = self.fabric.borrow_mut().add_port(name.to_owned());
+    fn add_port(&mut self, name: &str, cable: Option<&CableSpec>) -> PortId {
+        let (port, delayed) = self.fabric.borrow_mut().add_port(name.to_owned(), cable);
         self.tasks.push(spawn_local(carry_delayed(Rc::clone(&self.fabric), port, delayed)).abort_handle());
         port
     }
@@ -95,7 +98,7 @@ impl Switch {
     pub fn connect_tap(&mut self, name: &str) -> Result<()> {
         let doing = || format!("opening the tap interface {name}");
         let tap = crate::sys::watch(crate::sys::open_tap(name).doing(doing)?).doing(doing)?;
-        let port = self.add_port(name);
+        let port = self.add_port(name, None);
         self.fabric.borrow_mut().leave_dhcp_to_others();
         self.tap = Some(Cable::plug(&self.fabric, port, Rc::new(tap), Framing::Tap, name));
         Ok(())
@@ -111,14 +114,19 @@ impl Switch {
         self.fabric.borrow_mut().add_fault(machine, fault);
     }
 
-    /// Repairs a machine's link.
+    /// Returns whether the machine has this cable.
+    pub fn set_carrier(&self, machine: &str, cable: usize, on: bool) -> bool {
+        self.fabric.borrow_mut().set_carrier(machine, cable, on).is_some()
+    }
+
+    /// Repairs a machine's link, except for unplugged cables.
     pub fn clear_faults(&self, machine: &str) {
         self.fabric.borrow_mut().clear_faults(machine);
     }
 
     /// The faults of a machine's link.
     pub fn faults(&self, machine: &str) -> Vec<Fault> {
-        self.fabric.borrow().faults(machine).to_vec()
+        self.fabric.borrow().faults(machine)
     }
 
     /// Partitions the network, and ends an earlier partition. Machines outside all groups reach every machine.

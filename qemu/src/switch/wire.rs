@@ -77,6 +77,13 @@ impl Wire {
         }
     }
 
+    /// User-mode Linux takes a message of one byte for the state of its carrier: see `um-cable.patch`.
+    pub(super) fn send_carrier(&mut self, on: bool) {
+        if self.framing == Framing::Message {
+            self.send(&[on.into()]);
+        }
+    }
+
     fn wire_length(&self, frame: &[u8]) -> usize {
         match self.framing {
             Framing::Message | Framing::Tap => frame.len(),

@@ -53,6 +53,7 @@ impl Net {
             address: address(number),
         });
         let network = Network {
+            others: Vec::new(),
             gateway: Ipv4Addr::new(10, 77, 0, 1),
             prefix: 24,
             hosts: hosts.collect(),
@@ -138,7 +139,14 @@ fn serve(
         let gateway = Gateway::new(&switch);
         for (index, framing) in ports.iter().enumerate() {
             let number = index + 1;
-            switch.open_port(&format!("m{number}"), &root.join(format!("p{number}")), *framing).unwrap();
+            switch
+                .open_port(
+                    &format!("m{number}"),
+                    &root.join(format!("p{number}")),
+                    *framing,
+                    &lab::CableSpec::plain(mac(number as u8), address(number as u8)),
+                )
+                .unwrap();
         }
         ready.send(()).unwrap();
         while let Some(call) = inbox.recv().await {

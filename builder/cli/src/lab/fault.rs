@@ -34,6 +34,12 @@ struct Groups(Vec<Vec<String>>);
 enum Verb {
     /// Cut the machine's network link
     Cut,
+    /// Unplug one cable of the machine, so that its card has no carrier
+    Unplug {
+        /// Number of the cable, from 0. Those of the machines' network come first
+        #[arg(default_value_t = 0)]
+        cable: usize,
+    },
     /// Delay the packets that the machine sends, by a time such as 50ms
     Delay {
         #[arg(value_parser = delay)]
@@ -63,6 +69,7 @@ enum Verb {
 impl Verb {
     fn fault(&self) -> Fault {
         match *self {
+            Verb::Unplug { cable } => Fault::Unplug { cable },
             Verb::Cut => Fault::Cut,
             Verb::Delay { time } => Fault::Delay { milliseconds: time },
             Verb::Loss { share } => Fault::Loss { percent: share },

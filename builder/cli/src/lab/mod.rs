@@ -3,6 +3,7 @@
 mod artifacts;
 mod boot_loader;
 mod boot_log;
+mod cables;
 mod console;
 mod cpus;
 mod down;

@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use fleet::cluster::Plan;
 use fleet::cluster::plan::PlannedMachine;
-use lab::{DriverSpec, ForwardSpec, LabName, LabSpec, Mac, MachineSpec, Network};
+use lab::{DriverSpec, ForwardSpec, LabName, LabSpec, MachineSpec, Network};
+use machine_config::link::Traffic;
 use machine_config::{Part, RoleName, time_server};
 
 use super::artifacts::Artifacts;
-use super::cpus;
 use super::hardware::{self, HardwareArgs};
 use super::images::registry;
+use super::{cables, cpus};
 
 /// The image with the signed config.
 pub const CONFIG_DISK: &str = "config.img";
@@ -81,23 +82,29 @@ pub fn describe(
         )?;
         let needed = machine.parts.iter().copied().map(memory).sum::<u32>() + hardware::boot_mib(&start);
         let (boot, disks) = start;
+        let model = matches!(options.driver, DriverSpec::Qemu { .. }).then(|| options.hardware.card());
+        let cables = cables::of(plan, *index, machine, model)?;
         machines.push(MachineSpec {
             name: machine.name.to_string(),
             boot,
             memory_mib: options.memory.get(machine.name.as_str()).copied().unwrap_or(needed),
             disks,
-            mac: mac(machine, *index)?,
+            mac: cables.first().context("a machine has no network card")?.mac,
+            cables,
             card: options.hardware.card(),
             address: machine.address,
             cpu,
             vcpus,
         });
     }
-    let node_apis: Vec<ForwardSpec> = machines
+    let node_apis: Vec<ForwardSpec> = chosen
         .iter()
-        .map(|machine| ForwardSpec {
+        .map(|(_, machine)| ForwardSpec {
             name: format!("{NODE_API}{}", machine.name),
-            target: SocketAddrV4::new(machine.address, node_api::PORT),
+            target: SocketAddrV4::new(
+                plan.network.member(machine).address_for(Traffic::NodeApi),
+                node_api::PORT,
+            ),
         })
         .collect();
     Ok(LabSpec {
@@ -126,17 +133,6 @@ fn memory(part: Part) -> u32 {
     }
 }
 
-/// The MAC address from the cluster's description, or one of the lab's own range.
-fn mac(machine: &PlannedMachine, index: usize) -> Result<Mac> {
-    match machine.mac {
-        Some(mac) => Ok(Mac(mac.0)),
-        None => {
-            let [high, low] = u16::try_from(index + 1).context("numbering the machines")?.to_be_bytes();
-            Ok(Mac([0x52, 0x54, 0x00, 0x4d, high, low]))
-        }
-    }
-}
-
 /// The address of the Kubernetes API. If the endpoint is a name: the virtual address, or else the first load balancer,
 /// or else the first control plane.
 fn api(plan: &Plan) -> Option<SocketAddrV4> {
@@ -151,13 +147,14 @@ fn network(plan: &Plan, api: Option<SocketAddrV4>) -> Network {
     let by_name = plan.endpoint.host.parse::<Ipv4Addr>().is_err();
     let names = api.filter(|_| by_name).map(|api| (plan.endpoint.host.clone(), *api.ip()));
     let gateway = plan.network.gateway.unwrap_or(first);
-    // Machines without time servers find the lab's.
-    let time = (time_server::DEFAULT.to_owned(), gateway);
+    // The names of time servers lead to the lab's.
+    let time = plan.network.time_server_names().into_iter().chain([time_server::DEFAULT.to_owned()]);
     Network {
         gateway,
         prefix: plan.network.machines.prefix_len(),
         hosts: Vec::new(),
-        names: names.into_iter().chain([time]).collect(),
+        names: names.into_iter().chain(time.map(|name| (name, gateway))).collect(),
+        others: cables::subnets(plan),
     }
 }
 

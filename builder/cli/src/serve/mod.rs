@@ -80,13 +80,18 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
 }
 
 fn settings(args: &Args, plan: &Plan) -> Result<Settings> {
-    let network = plan.network.machines;
     let (address, interface) = match args.behind_gateway {
         true => (args.address.context("--behind-gateway needs --address")?, None),
-        false => interface::choose(&interface::list()?, args.address, network)?,
+        false => {
+            let own = interface::list()?;
+            let mut subnets = plan.network.machine_subnets().map(|found| found.subnet);
+            let network = subnets.find(|subnet| own.iter().any(|(address, _)| subnet.contains(address)));
+            interface::choose(&own, args.address, network.unwrap_or(plan.network.machines))?
+        }
     };
     let given = |name: &str| args.mac.iter().find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
     let machines = plan.machines.iter().map(|machine| Machine {
+        link: plan.network.of(machine).link,
         name: machine.name.to_string(),
         role: machine.role.to_string(),
         address: machine.address,
@@ -103,12 +108,17 @@ fn settings(args: &Args, plan: &Plan) -> Result<Settings> {
         interface,
         address,
         http_port: args.http_port,
-        subnet: args.dhcp.then(|| Subnet {
-            network,
-            gateway: plan.network.gateway,
-            resolvers: plan.network.resolvers.clone(),
-            time_servers: plan.network.time_server_addresses(),
-        }),
+        subnets: plan
+            .network
+            .machine_subnets()
+            .filter(|_| args.dhcp)
+            .map(|found| Subnet {
+                network: found.subnet,
+                gateway: found.gateway,
+                resolvers: plan.network.resolvers.clone(),
+                time_servers: plan.network.time_server_addresses(),
+            })
+            .collect(),
         machines: Machines(machines.collect()),
         images: image_directory(args.images.as_deref()),
         kernel_arguments: args.kernel_argument.clone(),
@@ -235,6 +245,7 @@ mod tests {
         let text = fleet::cluster::examples::DEMO.replacen("mac = \"52:54:00:4d:00:10\"", "", 1);
         let plan = crate::plan_of(&text);
         let machines = plan.machines.iter().map(|machine| Machine {
+            link: plan.network.of(machine).link,
             name: machine.name.to_string(),
             role: machine.role.to_string(),
             address: machine.address,

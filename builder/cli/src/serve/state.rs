@@ -164,6 +164,7 @@ pub(super) mod tests {
 
     pub(in super::super) fn state() -> State {
         let machine = |name: &str, mac: [u8; 6]| ::serve::Machine {
+            link: Default::default(),
             name: name.to_owned(),
             role: "worker".to_owned(),
             address: [10, 77, 0, 13].into(),

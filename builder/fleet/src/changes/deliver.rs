@@ -94,7 +94,7 @@ impl Cluster<'_> {
             let path = directory::config_path(&self.directory, &name);
             let envelope =
                 fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-            let outcome = configure(&fleet.target, machine, envelope).await?;
+            let outcome = configure(&fleet.target, machine, envelope, &fleet.progress).await?;
             say(&machine.name, Ok(outcome));
             Ok::<_, Failure>(())
         };

@@ -1,6 +1,7 @@
 //! The members of etcd while machines are removed. New members join by themselves.
 
 use anyhow::{Context as _, Result, bail};
+use machine_config::link::Traffic;
 use machine_config::{MachineConfig, MachineName};
 use node_api::Verb;
 use node_api::reply::{Etcd, EtcdMember};
@@ -30,7 +31,8 @@ impl Cluster<'_> {
         leaving.sort_by_key(|config| can_vote(&config.header.machine));
         for config in leaving {
             let name = &config.header.machine;
-            let request = EtcdRemoveRequest { name: name.to_string(), address: config.network.address };
+            let request =
+                EtcdRemoveRequest { name: name.to_string(), address: config.address_for(Traffic::Etcd) };
             let request = ApiRequest::new(Verb::EtcdRemove).with_body(&request)?;
             let mut connection = Connection::open(&target, machine, CONNECT_TIMEOUT).await?;
             let reply = connection.document::<Etcd>(&request).await;

@@ -1,19 +1,16 @@
 //! Makes the machine configs of a cluster. Each has only the secrets that the machine's parts need.
 
-use std::net::Ipv4Addr;
-
-use ipnet::Ipv4Net;
 use jiff::{SignedDuration, Timestamp};
 use machine_config::machine::{
-    Addressing, BootstrapToken, Cluster, ControlPlaneConfig, EtcdConfig, Header, LbConfig, Machine,
-    MachineConfig, Manifests, Network, PartConfigs, WorkerConfig,
+    BootstrapToken, Cluster, ControlPlaneConfig, EtcdConfig, Header, LbConfig, MachineConfig, Manifests,
+    PartConfigs, SCHEMA, WorkerConfig,
 };
 use machine_config::registry::Registries;
 use machine_config::{MachineName, Part};
 
 use super::manifests::{self, ManifestsError};
 use super::node_api::{NodeApi, NodeApiError};
-use super::plan::{Plan, PlannedAddressing, PlannedMachine};
+use super::plan::{Plan, PlannedMachine};
 use super::secrets::Secrets;
 
 /// Running machines with a slow clock accept a new config, too.
@@ -50,22 +47,12 @@ pub fn configs(
         service_subnet: plan.network.services,
         domain: plan.network.domain.clone(),
         kubernetes: plan.kubernetes.clone(),
-        machines: plan
-            .machines
-            .iter()
-            .map(|machine| Machine {
-                name: machine.name.clone(),
-                parts: machine.parts.clone(),
-                address: machine.address,
-                labels: machine.labels.clone(),
-                taints: machine.taints.clone(),
-            })
-            .collect(),
+        machines: plan.machines.iter().map(|machine| plan.network.member(machine)).collect(),
     };
     let manifests = manifests::pack(&plan.manifests)?;
     let config = |machine: &PlannedMachine| -> Result<MachineConfig, IssueError> {
-        Ok(MachineConfig {
-            schema: if machine.is_node() { MachineConfig::oldest_schema(&plan.kubernetes) } else { 1 },
+        let config = MachineConfig {
+            schema: SCHEMA,
             install: machine.install,
             wipe: machine.wipe,
             header: Header {
@@ -78,16 +65,10 @@ pub fn configs(
                 issued,
                 expires,
             },
-            network: Network {
-                addressing: addressing(plan, machine),
-                address: machine.address,
-                resolvers: plan.network.resolvers.clone(),
-                time_servers: plan.network.time_server_addresses(),
-                time_server_names: plan.network.time_server_names(),
-            },
+            network: plan.network.of(machine),
             system: plan.system.clone(),
             cluster: cluster.clone(),
-            api: node_api.server(machine, plan.lifetimes.authority_days, now)?,
+            api: node_api.server(&plan.network.member(machine), plan.lifetimes.authority_days, now)?,
             parts: part_configs(machine, plan, manifests.as_ref(), secrets, serial)?,
             disk: machine.disk.clone(),
             log: plan.log.clone(),
@@ -95,23 +76,10 @@ pub fn configs(
                 true => plan.registries.clone(),
                 false => Registries::default(),
             },
-        })
+        };
+        Ok(MachineConfig { schema: config.oldest_schema(), ..config })
     };
     plan.machines.iter().map(config).collect()
-}
-
-fn addressing(plan: &Plan, machine: &PlannedMachine) -> Addressing {
-    match machine.addressing {
-        PlannedAddressing::Dhcp => Addressing::Dhcp {},
-        PlannedAddressing::Static => Addressing::Static {
-            subnet: with_prefix_of(plan.network.machines, machine.address),
-            gateway: plan.network.gateway,
-        },
-    }
-}
-
-fn with_prefix_of(network: Ipv4Net, address: Ipv4Addr) -> Ipv4Net {
-    Ipv4Net::new(address, network.prefix_len()).unwrap_or(network)
 }
 
 fn part_configs(

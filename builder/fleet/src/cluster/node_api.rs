@@ -3,7 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use jiff::Timestamp;
-use machine_config::machine::Api;
+use machine_config::link::Traffic;
+use machine_config::machine::{Api, Machine};
 use machine_config::pem::{self, BadPem};
 use machine_config::{ClusterName, MachineConfig, MachineName, RoleName};
 use node_api::Role;
@@ -46,12 +47,12 @@ impl NodeApi {
     ///
     /// `days` should be the lifetime of the CA: the machine has no CA key, so it cannot renew the certificate, and after
     /// the certificate expires no client can connect.
-    pub fn server(&self, machine: &PlannedMachine, days: u32, now: Timestamp) -> Result<Api, NodeApiError> {
+    pub fn server(&self, machine: &Machine, days: u32, now: Timestamp) -> Result<Api, NodeApiError> {
         let leaf = Leaf {
             common_name: machine.name.to_string(),
             organization: None,
             dns_names: vec![machine.name.to_string()],
-            addresses: vec![IpAddr::V4(machine.address)],
+            addresses: vec![IpAddr::V4(machine.address_for(Traffic::NodeApi))],
             usage: Usage::Server,
         };
         let IssuedCert { certificate, key } = self.for_servers.issue(&leaf, valid_for_days(days, now)?)?;
@@ -100,7 +101,7 @@ impl Inventory {
         let machine = |machine: &PlannedMachine| InventoryMachine {
             name: machine.name.clone(),
             role: machine.role.clone(),
-            address: machine.address,
+            address: plan.network.member(machine).address_for(Traffic::NodeApi),
         };
         Self { cluster: plan.name.clone(), machines: plan.machines.iter().map(machine).collect() }
     }
@@ -108,9 +109,9 @@ impl Inventory {
     /// Adds the machines that are in no plan any more, but have not been shut down yet.
     pub fn with(mut self, configs: impl IntoIterator<Item = MachineConfig>) -> Self {
         self.machines.extend(configs.into_iter().map(|config| InventoryMachine {
+            address: config.address_for(Traffic::NodeApi),
             name: config.header.machine,
             role: config.header.role,
-            address: config.network.address,
         }));
         self
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use machine_config::link::Traffic;
 use machine_config::machine::Header;
 use machine_config::{MachineConfig, MachineName, Part};
 use toml::{Table, Value};
@@ -71,6 +72,14 @@ pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
         }
         if old.network.address != machine.address {
             found.push(format!("{name} cannot change its address from {}: {again}", old.network.address));
+            continue;
+        }
+        let etcd = machine.parts.contains(&Part::Etcd).then_some(Traffic::Etcd);
+        for traffic in etcd.into_iter().chain([Traffic::NodeApi]) {
+            let address = old.address_for(traffic);
+            if address != plan.network.member(machine).address_for(traffic) {
+                found.push(format!("{name} cannot change its address for {traffic} from {address}: {again}"));
+            }
         }
     }
     let Some(old) = latest(current) else { return found };

@@ -8,17 +8,17 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::Request;
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::HOST;
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use node_api::Verb;
 use node_api::limits::{ANSWER_BYTES_MAX, LINE_BYTES_MAX, STALLED_WITHIN};
 use node_api::reply::ErrorReply;
 use progress::{Outcome, Task};
 use rustls::pki_types::ServerName;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -187,11 +187,26 @@ impl Connection {
         }
         let body = Limited::new(reply.into_body(), LINE_BYTES_MAX).collect().await;
         let bytes = body.map_err(|error| anyhow!(error)).context("reading the refusal")?.to_bytes();
-        match serde_json::from_slice::<ErrorReply>(&bytes) {
-            Ok(reply) => bail!("refused: {}", explain_refusal(&reply.message)),
-            Err(_) => bail!("refused: {status}"),
+        let reply = serde_json::from_slice::<ErrorReply>(&bytes);
+        let why = reply.map_or_else(|_| status.to_string(), |reply| explain_refusal(&reply.message));
+        Err(Refused { status, why }.into())
+    }
+
+    /// Whether the machine's version has a request that needs a body. This one is empty, because a machine that closes
+    /// the connection with an unread body may lose its answer.
+    pub async fn knows(&mut self, verb: Verb) -> Result<bool> {
+        match self.document::<IgnoredAny>(&ApiRequest::new(verb)).await {
+            Ok(_) => Ok(true),
+            Err(error) => Ok(error.downcast::<Refused>()?.status != StatusCode::NOT_FOUND),
         }
     }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("refused: {why}")]
+struct Refused {
+    status: StatusCode,
+    why: String,
 }
 
 /// A machine with an older version refuses requests and settings that it does not know.

@@ -3,26 +3,42 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 use machine_config::service::CONFIG_READERS;
 use node_api::Verb;
-use node_api::reply::{ConfigChange, Services, Status};
-use tokio::time::{Instant, sleep};
+use node_api::reply::{ConfigChange, Etcd, Services, Status};
+use progress::{Amount, Outcome, Progress};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::engine::Failure;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target};
 
 /// For services to start with a new config.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
+/// For a machine to answer again after it has undone network settings.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(500);
 
 /// Sends the signed config in `envelope`. Returns what the machine does with it.
-pub async fn configure(target: &Target, machine: &Machine, envelope: String) -> Result<String, Failure> {
+pub async fn configure(
+    target: &Target,
+    machine: &Machine,
+    envelope: String,
+    progress: &Progress,
+) -> Result<String, Failure> {
     let mut connection =
         Connection::open(target, machine, CONNECT_TIMEOUT).await.map_err(Failure::NoAnswer)?;
     let before = starts(&mut connection).await.map_err(Failure::NoAnswer)?;
-    let request = ApiRequest::new(Verb::Configure).with_text(envelope);
-    let change: ConfigChange = connection.document(&request).await?;
+    let had_quorum = before.contains_key("etcd") && has_quorum(&mut connection).await;
+    // Older machines use new network settings from their next boot.
+    let verb = if connection.knows(Verb::TryConfig).await? { Verb::TryConfig } else { Verb::Configure };
+    let request = ApiRequest::new(verb).with_text(envelope);
+    let mut change: ConfigChange = connection.document(&request).await?;
+    if let Some(left) = change.confirm_within_ms.map(Duration::from_millis) {
+        let task = progress.task("confirm", &format!("the new network of {}", machine.name), Amount::Unknown);
+        change = confirm(target, machine, &request, had_quorum, Instant::now() + left).await?;
+        task.finish(Outcome::Done(String::new()));
+    }
     let serial = change.serial;
     if let Some(why) = change.reboot_because {
         return Ok(format!("has stored config {serial}: reboot it to use the config, because {why}"));
@@ -38,6 +54,49 @@ pub async fn configure(target: &Target, machine: &Machine, envelope: String) -> 
         (true, true) => format!("uses config {serial}"),
         (true, false) => format!("uses config {serial}, restarted {}", restarted.join(", ")),
     })
+}
+
+/// Repeats the request over the machine's new network, until the machine has stored the config or the trial has ended.
+async fn confirm(
+    target: &Target,
+    machine: &Machine,
+    request: &ApiRequest,
+    had_quorum: bool,
+    end: Instant,
+) -> Result<ConfigChange> {
+    let attempt = async || {
+        let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
+        ensure!(!had_quorum || has_quorum(&mut connection).await, "its etcd member has lost the others");
+        let change: ConfigChange = connection.document(request).await?;
+        ensure!(change.confirm_within_ms.is_none(), "it has not found its card or address");
+        Ok(ConfigChange { changes: true, ..change })
+    };
+    let mut why = anyhow!("no time was left");
+    // A request after the end would begin another trial.
+    while Instant::now() + CONNECT_TIMEOUT + 2 * POLL < end {
+        sleep(POLL).await;
+        why = match timeout(CONNECT_TIMEOUT, attempt()).await {
+            Ok(Ok(change)) => return Ok(change),
+            Ok(Err(error)) => error,
+            Err(_) => anyhow!("no answer"),
+        };
+    }
+    sleep_until(end + 4 * POLL).await;
+    while Connection::open(target, machine, CONNECT_TIMEOUT).await.is_err() {
+        ensure!(
+            Instant::now() < end + RETURN_TIMEOUT,
+            "the new network settings do not work ({why:#}), and it does not answer with the old ones: see its console"
+        );
+        sleep(POLL).await;
+    }
+    bail!(
+        "the new network settings do not work ({why:#}), so it has returned to the old ones: correct cluster.toml"
+    )
+}
+
+async fn has_quorum(connection: &mut Connection) -> bool {
+    let etcd = connection.document::<Etcd>(&ApiRequest::new(Verb::Etcd)).await;
+    etcd.is_ok_and(|etcd| etcd.member.is_some_and(|member| member.has_leader))
 }
 
 /// Describes a machine that needs no change.

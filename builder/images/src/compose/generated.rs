@@ -9,7 +9,8 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, Result};
 use image_format::Digest;
 use image_format::manifest::{ImagePath, Manifest};
-use image_format::uki::IGNORES_SETTINGS;
+use image_format::uki::{IGNORES_SETTINGS, READS_SCHEMA};
+use machine_config::machine::SCHEMA;
 use machine_config::service::{Group, Table};
 use serde::Serialize;
 
@@ -99,7 +100,7 @@ fn version(rest: &Manifest, generated: &Manifest) -> String {
 fn os_release(role: &str, version: &str) -> String {
     format!(
         "NAME=Slipway\nID=slipway\nVERSION_ID={version}\nVARIANT_ID={role}\n\
-         PRETTY_NAME=\"Slipway {version} ({role})\"\n{IGNORES_SETTINGS}\n"
+         PRETTY_NAME=\"Slipway {version} ({role})\"\n{IGNORES_SETTINGS}\n{READS_SCHEMA}{SCHEMA}\n"
     )
 }
 

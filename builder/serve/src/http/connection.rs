@@ -141,7 +141,8 @@ async fn respond(
             match tokio::fs::read_to_string(&path).await {
                 Ok(found) => {
                     shared.reporter.progress(&machine.name, Stage::Loader, "runs iPXE");
-                    script::with_arguments(&found, &shared.kernel_arguments).map_or_else(
+                    let link = machine.link.to_argument().map(|link| format!(" {link}")).unwrap_or_default();
+                    script::with_arguments(&found, &format!("{}{link}", shared.kernel_arguments)).map_or_else(
                         || {
                             problem(format!("{} starts no kernel", path.display()));
                             status(StatusCode::NOT_FOUND)

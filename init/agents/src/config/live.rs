@@ -1,6 +1,7 @@
 //! Decides how a running machine takes over a new config. Pure.
 
 use machine_config::MachineConfig;
+use machine_config::machine::Network;
 
 /// Why the machine can use `next` only after a reboot.
 pub(super) fn needs_reboot(running: &MachineConfig, next: &MachineConfig) -> Option<&'static str> {
@@ -14,10 +15,22 @@ pub(super) fn needs_reboot(running: &MachineConfig, next: &MachineConfig) -> Opt
     if running.header.mac != next.header.mac {
         return Some("it changes to another network card");
     }
+    if (&now.link, &now.routes, &now.extra) != (&then.link, &then.routes, &then.extra) {
+        return Some("its cards, bonds, VLANs, routes or extra networks change");
+    }
     let kube_proxy = |config: &MachineConfig| config.cluster.kubernetes.kube_proxy;
     let is_node = running.parts.control_plane.is_some() || running.parts.worker.is_some();
     // A stopped kube-proxy leaves its rules behind.
     (is_node && kube_proxy(running) != kube_proxy(next)).then_some("kube-proxy is switched on or off")
+}
+
+/// `running` with the settings of `next` that can cut a machine off, if these differ.
+pub(super) fn on_trial(running: &MachineConfig, next: &MachineConfig) -> Option<MachineConfig> {
+    let Network { addressing, link, routes, extra, address, .. } = next.network.clone();
+    let mut tried = running.clone();
+    tried.network = Network { addressing, link, routes, extra, ..tried.network };
+    tried.header.mac.clone_from(&next.header.mac);
+    (tried != *running && address == running.network.address).then_some(tried)
 }
 
 #[cfg(test)]

@@ -3,19 +3,20 @@
 //! Every later service waits for it, so it reports on the console why it refuses a config.
 
 mod choice;
+mod configs;
 mod live;
 mod observe;
 mod offer;
 mod task;
+mod trial;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
 use image_format::disk::STATE;
 use jiff::Timestamp;
+use machine_config::MachineConfig;
 use machine_config::admission::{Binding, MachineContext};
-use machine_config::{MachineConfig, first_release};
 use trust::envelope::{BadPublicKey, PublicKey, signer, verify};
 
 use crate::restart::RestartError;
@@ -52,18 +53,17 @@ pub(crate) fn trusted_keys() -> Result<Vec<PublicKey>, ConfigAgentError> {
     Ok(choice::trusted_keys(&built_in, stored.as_slice()))
 }
 
-/// Returns the settings of the stored config that machines of the first release refuse.
-pub(crate) fn unknown_settings() -> Result<BTreeSet<String>, String> {
+/// Returns the stored config, also with settings that this version does not know.
+pub(crate) fn stored() -> Result<toml::Table, String> {
     let path = Path::new(paths::ACCEPTED);
     let reading = |error: &dyn fmt::Display| format!("reading {}: {error}", path.display());
     let Some(Candidate { bytes, .. }) = observe::in_file(path, Source::Stored) else {
-        return Ok(BTreeSet::new());
+        return Ok(toml::Table::new());
     };
     let bytes = bytes.map_err(|error| reading(&error))?;
     let config =
         signer(&bytes).and_then(|signer| verify(&bytes, &[signer])).map_err(|error| reading(&error))?;
-    let config = toml::from_slice(config.payload()).map_err(|error| reading(&error.message()))?;
-    Ok(first_release::unknown_settings(&config))
+    toml::from_slice(config.payload()).map_err(|error| reading(&error.message()))
 }
 
 /// Returns the config that a new machine will accept, before STATE exists.

@@ -125,7 +125,10 @@ fn read_envelope(file: File) -> Result<Vec<u8>, String> {
 pub(crate) fn macs(class: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(class) else { return Vec::new() };
     let mut macs: Vec<String> = entries
-        .filter_map(|entry| fs::read_to_string(entry.ok()?.path().join("address")).ok())
+        .flatten()
+        // All cards of a bond have the same `address`.
+        .flat_map(|entry| ["address", "bonding_slave/perm_hwaddr"].map(|name| entry.path().join(name)))
+        .filter_map(|path| fs::read_to_string(path).ok())
         .map(|mac| mac.trim().to_lowercase())
         .filter(|mac| !mac.is_empty() && mac != "00:00:00:00:00:00")
         .collect();

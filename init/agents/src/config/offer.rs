@@ -1,11 +1,11 @@
-//! The socket on which apid hands over configs from the node API.
+//! The sockets on which apid hands over configs from the node API.
 //!
 //! The client sends a signed config, closes its side and reads the answer: a `Result<ConfigChange, String>` in JSON.
 
 use std::io::{self, Read, Write};
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
@@ -15,12 +15,15 @@ use node_api::reply::ConfigChange;
 
 use crate::socket;
 use node_common::files::FileError;
+use node_common::paths;
 
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Offer {
     pub envelope: Vec<u8>,
+    /// The operator will confirm new network settings.
+    pub is_trial: bool,
     client: UnixStream,
 }
 
@@ -34,13 +37,19 @@ impl Offer {
 }
 
 /// Listens for members of [`Group::Control`].
-pub(super) fn listen(path: &Path) -> Result<Receiver<Offer>, FileError> {
-    let listener = socket::listen(path, Group::Control)?;
+pub(super) fn listen() -> Result<Receiver<Offer>, FileError> {
     // One client at a time: others wait in the kernel's queue.
     let (offers, received) = sync_channel(0);
+    for (path, is_trial) in [(paths::CONFIG_SOCKET, false), (paths::CONFIG_TRIAL_SOCKET, true)] {
+        accept(socket::listen(Path::new(path), Group::Control)?, is_trial, offers.clone());
+    }
+    Ok(received)
+}
+
+fn accept(listener: UnixListener, is_trial: bool, offers: SyncSender<Offer>) {
     thread::spawn(move || {
         for client in listener.incoming() {
-            match client.and_then(read) {
+            match client.and_then(|client| read(client, is_trial)) {
                 Ok(offer) => {
                     if offers.send(offer).is_err() {
                         return;
@@ -54,14 +63,13 @@ pub(super) fn listen(path: &Path) -> Result<Receiver<Offer>, FileError> {
             }
         }
     });
-    Ok(received)
 }
 
-fn read(client: UnixStream) -> io::Result<Offer> {
+fn read(client: UnixStream, is_trial: bool) -> io::Result<Offer> {
     client.set_read_timeout(Some(CLIENT_TIMEOUT))?;
     client.set_write_timeout(Some(CLIENT_TIMEOUT))?;
     let mut envelope = Vec::new();
     // A longer one is damaged, so its signature is refused.
     (&client).take(CONFIG_BYTES_MAX as u64).read_to_end(&mut envelope)?;
-    Ok(Offer { envelope, client })
+    Ok(Offer { envelope, is_trial, client })
 }

@@ -1,27 +1,20 @@
 //! Waits for a config, stores it, and then takes over newer ones from disks, the network and the node API.
-//!
-//! The envelope is written before the binding, so a power cut never leaves a binding without its config.
 
 use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use machine_config::admission::{Binding, MachineContext};
+use machine_config::admission::MachineContext;
 use machine_config::machine::Header;
-use machine_config::service::{CONFIG_READERS, Group};
-use machine_config::{MachineConfig, redact};
-use node_api::reply::ConfigChange;
 
 use super::ConfigAgentError;
 use super::choice::{Accepted, Candidate, Choice, Source, choose, problem};
-use super::live::needs_reboot;
+use super::configs::Configs;
+use super::live::on_trial;
 use super::observe;
 use super::offer::{self, Offer};
-use crate::machine;
-use crate::restart::{Changed, restart};
-use node_common::files;
 use node_common::image::Image;
 use node_common::notify::Notifier;
 use node_common::paths;
@@ -30,6 +23,11 @@ use node_common::paths;
 const FIRST_POLL: Duration = Duration::from_secs(2);
 /// Poll interval for newer configs.
 const UPDATE_POLL: Duration = Duration::from_secs(10);
+
+/// Poll interval for the state of the network.
+const NETWORK_POLL: Duration = Duration::from_secs(1);
+/// For an answer to leave the machine before its network changes.
+const ANSWER_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs the agent until an error occurs.
 pub fn run() -> Result<(), ConfigAgentError> {
@@ -82,7 +80,7 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
     if let Some(problem) = &reported {
         notifier.problem(problem);
     }
-    let offers = offer::listen(Path::new(paths::CONFIG_SOCKET))?;
+    let offers = offer::listen()?;
     notifier.ready();
     watch(notifier, &mut configs, &offers, reported, look)
 }
@@ -95,103 +93,77 @@ fn watch(
     mut reported: Option<String>,
     look: impl Fn(Option<Candidate>) -> Result<(Choice, Option<String>), ConfigAgentError>,
 ) -> Result<(), ConfigAgentError> {
+    let mut searched = Instant::now();
     loop {
-        let offer = offers.recv_timeout(UPDATE_POLL).ok();
-        let candidate = offer
-            .as_ref()
-            .map(|offer| Candidate { source: Source::NodeApi, bytes: Ok(offer.envelope.clone()) });
-        let (choice, problem) = look(candidate)?;
-        if offer.is_none() {
+        let offer = offers.recv_timeout(NETWORK_POLL).ok();
+        configs.follow_network()?;
+        if let Some(trial) = configs.trial().filter(|trial| trial.left(Instant::now()).is_zero()) {
+            let serial = trial.serial;
+            configs.end_trial()?;
+            notifier.problem(&format!(
+                "has undone the network settings of config {serial}, which were not confirmed: correct them in \
+                 cluster.toml, and run slipway cluster apply"
+            ));
+        }
+        if let Some(offer) = offer {
+            let (choice, _) =
+                look(Some(Candidate { source: Source::NodeApi, bytes: Ok(offer.envelope.clone()) }))?;
+            answer(notifier, configs, offer, choice)?;
+        } else if configs.trial().is_none() && searched.elapsed() >= UPDATE_POLL {
+            searched = Instant::now();
+            let (choice, problem) = look(None)?;
             if let Some(problem) = problem.as_deref().filter(|problem| reported.as_deref() != Some(problem)) {
                 notifier.problem(problem);
             }
             reported = problem;
+            if let Some(accepted) = newer(choice, configs) {
+                configs.take_over(&accepted)?;
+                notifier.status(&configs.describe(&accepted.source));
+            }
         }
-        let serial = configs.stored.header.serial;
-        let newer = choice.accepted.filter(|accepted| accepted.config.header.serial > serial);
-        let changes = newer.is_some();
-        if let Some(accepted) = newer {
+    }
+}
+
+fn newer(choice: Choice, configs: &Configs) -> Option<Accepted> {
+    choice.accepted.filter(|accepted| accepted.config.header.serial > configs.stored.header.serial)
+}
+
+/// Refuses, tries or takes over a config from the node API.
+fn answer(
+    notifier: &mut Notifier,
+    configs: &mut Configs,
+    offer: Offer,
+    choice: Choice,
+) -> Result<(), ConfigAgentError> {
+    if let Some((_, reason)) = choice.refused.iter().find(|(source, _)| *source == Source::NodeApi) {
+        offer.answer(&Err(reason.to_string()));
+        return Ok(());
+    }
+    let Some(accepted) = newer(choice, configs) else {
+        offer.answer(&Ok(configs.change(false)));
+        return Ok(());
+    };
+    let serial = accepted.config.header.serial;
+    match (configs.trial(), on_trial(&configs.running, &accepted.config).filter(|_| offer.is_trial)) {
+        (Some(trial), _) if trial.serial != serial || !offer.is_trial => offer.answer(&Err(format!(
+            "the machine tries the network settings of config {}: send this one again in a minute",
+            trial.serial
+        ))),
+        (Some(trial), _) if !trial.can_be_confirmed(Instant::now()) => {
+            offer.answer(&Ok(configs.change(true)))
+        }
+        (None, Some(tried)) => {
+            notifier.status(&format!("tries the network settings of config {serial}"));
+            configs.begin_trial(serial, tried, |change| {
+                offer.answer(&Ok(change));
+                thread::sleep(ANSWER_DELAY);
+            })?;
+        }
+        _ => {
             configs.take_over(&accepted)?;
             notifier.status(&configs.describe(&accepted.source));
-        }
-        if let Some(offer) = offer {
-            let refusal = choice.refused.iter().find(|(source, _)| *source == Source::NodeApi);
-            offer.answer(&match refusal {
-                Some((_, reason)) => Err(reason.to_string()),
-                None => Ok(ConfigChange {
-                    serial: configs.stored.header.serial,
-                    changes,
-                    reboot_because: configs.needs_reboot().map(str::to_owned),
-                }),
-            });
+            offer.answer(&Ok(configs.change(true)));
         }
     }
-}
-
-/// The config that the machine uses, and the newest one, which may need a reboot.
-struct Configs {
-    running: MachineConfig,
-    stored: MachineConfig,
-}
-
-impl Configs {
-    fn of_this_boot(accepted: &Accepted) -> Result<Self, ConfigAgentError> {
-        let stored = accepted.config.clone();
-        let Ok(running) = machine::load() else {
-            store(accepted)?;
-            publish(accepted)?;
-            return Ok(Self { running: stored.clone(), stored });
-        };
-        // This agent was restarted, perhaps in the middle of a change.
-        let mut configs = Self { running, stored };
-        configs.take_over(accepted)?;
-        Ok(configs)
-    }
-
-    fn take_over(&mut self, accepted: &Accepted) -> Result<(), ConfigAgentError> {
-        store(accepted)?;
-        self.stored = accepted.config.clone();
-        if self.needs_reboot().is_none() {
-            publish(accepted)?;
-            self.running = self.stored.clone();
-            let reader = |service: &str| Changed { service: service.to_owned(), arguments: true };
-            // The pki agent then restarts services with changed files.
-            restart(&CONFIG_READERS.map(reader).into())?;
-        }
-        Ok(())
-    }
-
-    fn needs_reboot(&self) -> Option<&'static str> {
-        needs_reboot(&self.running, &self.stored)
-    }
-
-    fn describe(&self, source: &Source) -> String {
-        let serial = self.stored.header.serial;
-        match self.needs_reboot() {
-            Some(why) => {
-                format!("has stored {source}, serial {serial}: it applies from the next boot, because {why}")
-            }
-            None => format!("uses {source}, serial {serial}"),
-        }
-    }
-}
-
-/// Writes the config for the other agents, without settings that they do not know.
-fn publish(accepted: &Accepted) -> Result<(), ConfigAgentError> {
-    let text = toml::to_string(&accepted.config)?;
-    files::replace_for(Some(Group::Config.number()), Path::new(paths::MACHINE), text.as_bytes(), 0o640)?;
-    // The text is valid TOML, so this does not fail.
-    let public = redact::redacted(&text).unwrap_or_default();
-    let source = accepted.source.to_string().replace('\n', " ");
-    files::replace(
-        Path::new(paths::MACHINE_REDACTED),
-        format!("# from {source}\n{public}").as_bytes(),
-        0o644,
-    )?;
     Ok(())
-}
-
-fn store(accepted: &Accepted) -> Result<(), ConfigAgentError> {
-    files::replace(Path::new(paths::ACCEPTED), &accepted.envelope, 0o600)?;
-    observe::bind(Path::new(paths::BINDING), &Binding::of(&accepted.config.header))
 }

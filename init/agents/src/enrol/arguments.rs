@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+use machine_config::link::Link;
 use machine_config::mac::Mac;
 
 use crate::network::boot_nic;
@@ -20,6 +21,7 @@ pub(super) struct Arguments {
     pub(super) url: Url,
     /// The NIC that the machine booted from.
     pub(super) nic: Option<Mac>,
+    pub(super) link: Option<Link>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -37,7 +39,7 @@ impl Url {
 pub(super) fn parse(cmdline: &str) -> Option<Result<Arguments, BadUrl>> {
     let text = cmdline.split_ascii_whitespace().find_map(|word| word.strip_prefix("slipway.config="))?;
     let url = url(text).ok_or_else(|| BadUrl(text.chars().take(200).collect()));
-    Some(url.map(|url| Arguments { url, nic: boot_nic::parse(cmdline) }))
+    Some(url.map(|url| Arguments { url, nic: boot_nic::parse(cmdline), link: Link::from_cmdline(cmdline) }))
 }
 
 fn url(text: &str) -> Option<Url> {

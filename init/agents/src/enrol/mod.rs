@@ -10,6 +10,7 @@
 mod arguments;
 mod client;
 mod identity;
+mod link;
 mod network;
 mod task;
 

@@ -29,6 +29,7 @@ impl Address {
     pub(super) async fn set(links: &Links, dhcp: Dhcp, lease: &Lease) -> Result<Self, AddressError> {
         let plan = temporary(lease)?;
         apply(links, &dhcp, &plan).await?;
+        tracing::info!(nic = dhcp.nic().name, address = %plan.address, "has a temporary address");
         Ok(Self { dhcp, plan })
     }
 

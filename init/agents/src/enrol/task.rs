@@ -13,11 +13,10 @@ use trust::enrolment::{Disk, DiskRequest, KeyPair};
 use super::arguments::{self, Arguments, BadUrl};
 use super::client::{self, ClientError, Reply};
 use super::identity;
+use super::link::Turns;
 use super::network::{Address, AddressError};
 use crate::config;
 use crate::network::apply::Links;
-use crate::network::nic::Hints;
-use crate::network::search::Search;
 use crate::storage::{self, Disks, Progress, StorageError};
 
 const CMDLINE_MAX: u64 = 64 * 1024;
@@ -67,11 +66,17 @@ async fn enrol(arguments: &Arguments, notifier: &mut Notifier) -> Result<(), Enr
     let mut disks = Disks::new()?;
     let key = KeyPair::generate();
     let links = Links::open().map_err(AddressError::Netlink)?;
-    // No other NIC is used than the one that the machine booted from.
-    let mut search = Search::new(Hints { configured: arguments.nic, ..Hints::default() }, None, None);
+    let mut turns = Turns::new(arguments);
+    let mut search = turns.next(&links).await;
     let mut address: Option<Address> = None;
     // Disks may appear later than the network.
     while !config::exists() {
+        if turns.is_over() {
+            if let Some(address) = address.take() {
+                address.release(&links).await.map_err(AddressError::from)?;
+            }
+            search = turns.next(&links).await;
+        }
         let Some(present) = &mut address else {
             let found = timeout(POLL, search.lease(&links, |problem| notifier.problem(&problem.to_string())));
             if let Ok((dhcp, lease)) = found.await {
@@ -85,7 +90,7 @@ async fn enrol(arguments: &Arguments, notifier: &mut Notifier) -> Result<(), Enr
             }
             continue;
         };
-        if request(arguments, &key, notifier).await? {
+        if request(arguments, &key, &mut turns, notifier).await? {
             break;
         }
         if let Ok(Err(error)) = timeout(POLL, present.keep(&links)).await {
@@ -99,6 +104,7 @@ async fn enrol(arguments: &Arguments, notifier: &mut Notifier) -> Result<(), Enr
         choose_disk(arguments, &key, &mut disks, (&mut address, &links), notifier).await?;
         address.release(&links).await.map_err(AddressError::from)?;
     }
+    turns.end(&links).await;
     Ok(())
 }
 
@@ -144,11 +150,17 @@ async fn choose_disk(
 }
 
 /// Returns true after the config was stored.
-async fn request(arguments: &Arguments, key: &KeyPair, notifier: &mut Notifier) -> Result<bool, EnrolError> {
+async fn request(
+    arguments: &Arguments,
+    key: &KeyPair,
+    turns: &mut Turns,
+    notifier: &mut Notifier,
+) -> Result<bool, EnrolError> {
     let request = identity::request(key.public(), Path::new("/sys"));
     let sealed = match client::request(&arguments.url, &request).await {
         Ok(Reply::Sealed(sealed)) => sealed,
         Ok(Reply::Waiting) => {
+            turns.extend();
             let code = key.public().code();
             notifier.status(&format!(
                 "waits for its config: compare this code with the one of slipway serve, and approve it: {code}"

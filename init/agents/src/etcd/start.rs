@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use machine_config::link::Traffic;
 use machine_config::machine::Cluster;
 use machine_config::{Part, PlainConfig};
 use rustls::ClientConfig;
@@ -73,7 +74,8 @@ fn prepare(arguments: &[String], notifier: &mut Notifier) -> Result<Vec<String>,
 /// Members are no argument of the service: a member with data ignores them, and must not restart when they change.
 fn initial_cluster(cluster: &Cluster) -> String {
     let members = cluster.with_part(Part::Etcd);
-    let members = members.map(|member| format!("{}={}", member.name, peer_url(member.address)));
+    let members =
+        members.map(|member| format!("{}={}", member.name, peer_url(member.address_for(Traffic::Etcd))));
     format!("--initial-cluster={}", members.collect::<Vec<_>>().join(","))
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use jiff::Timestamp;
 use machine_config::Part;
+use machine_config::link::Traffic;
 use machine_config::service::Group;
 
 use super::control::{Etcdctl, hex};
@@ -111,7 +112,11 @@ fn text(error: impl std::fmt::Display) -> String {
 fn promote(id: u64) -> Result<(), MachineError> {
     let config = machine::load_plain()?;
     let others = config.cluster.with_part(Part::Etcd).filter(|other| other.name != config.header.machine);
-    match Etcdctl::at(others.map(|other| other.address)).run(&["member", "promote", &hex(id)]) {
+    match Etcdctl::at(others.map(|other| other.address_for(Traffic::Etcd))).run(&[
+        "member",
+        "promote",
+        &hex(id),
+    ]) {
         Ok(_) => tracing::info!("the etcd member has all data, and a vote"),
         Err(error) => tracing::info!(%error, "the etcd member has no vote yet"),
     }

@@ -1,8 +1,10 @@
 //! Renders the machine config into an nftables ruleset. `docs/ports.md` has the same rules for operators.
 
 use std::fmt::Write;
+use std::net::IpAddr;
 
 use machine_config::kubernetes::NetworkPlugin;
+use machine_config::link::Traffic;
 use machine_config::machine::{Cluster, Machine};
 use machine_config::{Part, PlainConfig};
 
@@ -37,7 +39,18 @@ pub(super) fn rules(config: &PlainConfig) -> String {
         // Other plugins route pods in their own ways, some of them outside the kernel's table.
         NetworkPlugin::None => format!("ip saddr {pods}"),
     };
-    let mut rules = vec![format!("tcp dport {} accept comment \"node API\"", node_api::PORT)];
+    let mut rules = Vec::new();
+    if let Some(own) = own.filter(|own| own.address_for(Traffic::NodeApi) != own.address) {
+        // Linux accepts packets for each of its addresses on all interfaces.
+        rules.push(format!("tcp dport {} fib daddr . iif type != local drop", node_api::PORT));
+        rules.push(format!(
+            "tcp dport {} ip daddr != {} drop",
+            node_api::PORT,
+            own.address_for(Traffic::NodeApi)
+        ));
+        rules.push(format!("tcp dport {} meta nfproto ipv6 drop", node_api::PORT));
+    }
+    rules.push(format!("tcp dport {} accept comment \"node API\"", node_api::PORT));
     if has(Part::Lb) {
         let balancers = addresses(cluster.with_part(Part::Lb));
         rules.push(format!("tcp dport {{ {}, 8404 }} accept comment \"haproxy\"", cluster.endpoint.port));
@@ -92,7 +105,11 @@ fn is_behind_own_balancer(cluster: &Cluster) -> bool {
 }
 
 fn addresses<'a>(machines: impl Iterator<Item = &'a Machine>) -> String {
-    let addresses: Vec<String> = machines.map(|machine| machine.address.to_string()).collect();
+    let addresses = machines.flat_map(|machine| {
+        let extra = machine.extra.iter().map(|extra| extra.address).filter(IpAddr::is_ipv4);
+        [machine.address.into()].into_iter().chain(extra)
+    });
+    let addresses: Vec<String> = addresses.map(|address| address.to_string()).collect();
     format!("{{ {} }}", addresses.join(", "))
 }
 

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use futures_util::TryStreamExt;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
-use rtnetlink::packet_route::route::RouteScope;
+use rtnetlink::packet_route::route::{RouteMessage, RouteScope};
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
 
 use super::plan::{DEFAULT_ROUTE, Plan, Route};
@@ -16,8 +16,8 @@ const LOOPBACK: u32 = 1;
 #[derive(Debug, thiserror::Error)]
 #[error("{doing}: {source}")]
 pub struct LinkError {
-    doing: String,
-    source: rtnetlink::Error,
+    pub(super) doing: String,
+    pub(super) source: rtnetlink::Error,
 }
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Applied {
 
 #[derive(Debug)]
 pub(crate) struct Links {
-    handle: Handle,
+    pub(super) handle: Handle,
 }
 
 impl Links {
@@ -50,7 +50,7 @@ impl Links {
         self.set(link, || format!("bringing interface {index} up")).await
     }
 
-    async fn set(
+    pub(super) async fn set(
         &self,
         link: LinkMessageBuilder<LinkUnspec>,
         doing: impl FnOnce() -> String,
@@ -85,24 +85,30 @@ impl Links {
     }
 
     async fn route(&self, index: u32, plan: &Plan, route: Route) -> Result<(), LinkError> {
-        let mut message =
-            RouteMessageBuilder::<Ipv4Addr>::new().output_interface(index).pref_source(plan.address.addr());
-        if route.to != DEFAULT_ROUTE {
-            message = message.destination_prefix(route.to.network(), route.to.prefix_len());
-        }
-        message = match route.via {
-            // Some DHCP servers give a gateway outside the subnet.
-            Some(via) if !plan.address.contains(&via) => message.gateway(via).onlink(),
-            Some(via) => message.gateway(via),
-            None => message.scope(RouteScope::Link),
-        };
         self.handle
             .route()
-            .add(message.build())
+            .add(route_message(index, plan, route))
             .replace()
             .execute()
             .await
             .map_err(|source| LinkError { doing: format!("adding the route {route}"), source })
+    }
+
+    /// Removes the addresses and routes of `old` that `new` lacks. Both have the indexes of interfaces.
+    pub(super) async fn withdraw(&self, old: &[(u32, Plan)], new: &[(u32, Plan)]) {
+        for (index, plan) in old {
+            let kept = new.iter().find(|(other, new)| other == index && new.address == plan.address);
+            let Some((_, kept)) = kept else {
+                if let Err(error) = self.remove(*index, plan).await {
+                    tracing::warn!(%error, "an old address stays until the next boot");
+                }
+                continue;
+            };
+            for route in plan.routes.iter().filter(|route| !kept.routes.contains(route)) {
+                // The kernel may have refused the route in the first place.
+                let _ = self.handle.route().del(route_message(*index, plan, *route)).execute().await;
+            }
+        }
     }
 
     /// Removes an address. The kernel then removes its routes.
@@ -134,4 +140,19 @@ fn is(found: &AddressMessage, plan: &Plan) -> bool {
             .attributes
             .iter()
             .any(|attribute| *attribute == AddressAttribute::Local(plan.address.addr().into()))
+}
+
+fn route_message(index: u32, plan: &Plan, route: Route) -> RouteMessage {
+    let mut message =
+        RouteMessageBuilder::<Ipv4Addr>::new().output_interface(index).pref_source(plan.address.addr());
+    if route.to != DEFAULT_ROUTE {
+        message = message.destination_prefix(route.to.network(), route.to.prefix_len());
+    }
+    message = match route.via {
+        // Some DHCP servers give a gateway outside the subnet.
+        Some(via) if !plan.address.contains(&via) => message.gateway(via).onlink(),
+        Some(via) => message.gateway(via),
+        None => message.scope(RouteScope::Link),
+    };
+    message.build()
 }

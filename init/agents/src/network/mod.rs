@@ -1,17 +1,20 @@
-//! The network agent configures one NIC, statically or by DHCP, and writes the files in /etc.
+//! The network agent configures NICs, bonds and VLANs, sets addresses statically or by DHCP, and writes the files in /etc.
 
 pub(crate) mod apply;
 pub(crate) mod boot_nic;
 pub mod dhcp;
 mod etc;
+pub(crate) mod interfaces;
+pub(crate) mod layout;
 pub mod lease;
 pub(crate) mod nic;
 pub(crate) mod observe;
 pub mod plan;
+pub(crate) mod record;
 pub(crate) mod search;
 mod task;
 
 pub use apply::LinkError;
 pub use task::{NetworkAgentError, run};
 
-const NET_CLASS: &str = "/sys/class/net";
+pub(crate) const NET_CLASS: &str = "/sys/class/net";

@@ -13,19 +13,31 @@ const SETTLED_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Nic {
     pub index: u32,
     pub name: String,
+    /// The card's own address, also while it has that of a bond.
     pub mac: Mac,
     /// Physical or virtual hardware.
     pub has_device: bool,
-    /// Another interface uses this one. On Hyper-V, a virtual function has the same MAC address as its master, and may
+    /// An interface other than a bond uses this one. On Hyper-V, a virtual function has the same MAC address as its master, and may
     /// disappear.
     pub has_master: bool,
     /// Always false while the interface is down.
     pub has_carrier: bool,
+    pub device: Device,
+}
+
+/// The hardware behind a NIC.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Device {
+    pub pci: Option<String>,
+    pub driver: Option<String>,
+    /// Management controllers of servers appear as USB cards with a carrier.
+    pub is_usb: bool,
 }
 
 impl fmt::Display for Nic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.name, self.mac)
+        write!(f, "{} {}", self.name, self.mac)?;
+        self.device.pci.iter().chain(&self.device.driver).try_for_each(|word| write!(f, " {word}"))
     }
 }
 
@@ -33,6 +45,8 @@ impl fmt::Display for Nic {
 pub(crate) enum NoNic {
     #[error("no NIC has the MAC address {wanted}; found: {}", list(.found))]
     NotFound { wanted: Mac, found: Vec<Nic> },
+    #[error("no NIC is left for the network {network}: compare its `cards` with {}", list(.found))]
+    NoMatch { network: String, found: Vec<Nic> },
     #[error("the machine has no Ethernet NIC")]
     None,
     #[error("no NIC has a carrier, so no cable leads to a switch: {}", list(.0))]
@@ -115,6 +129,7 @@ mod tests {
     /// Named after its index.
     fn nic(index: u8, has_carrier: bool) -> Nic {
         Nic {
+            device: Device::default(),
             index: index.into(),
             name: format!("eth{index}"),
             mac: mac(index),

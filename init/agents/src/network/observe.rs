@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use super::nic::Nic;
+use machine_config::link::pci_address;
+
+use super::nic::{Device, Nic};
 
 const ETHERNET: &str = "1";
 
@@ -13,18 +15,33 @@ pub(crate) fn nics(class: &Path) -> Vec<Nic> {
     entries.filter_map(|entry| nic(&entry.ok()?.path())).collect()
 }
 
-fn nic(path: &Path) -> Option<Nic> {
+pub(super) fn nic(path: &Path) -> Option<Nic> {
     let read = |name: &str| Some(fs::read_to_string(path.join(name)).ok()?.trim().to_owned());
     if read("type")? != ETHERNET {
         return None;
     }
+    let in_bond = read("bonding_slave/perm_hwaddr");
     Some(Nic {
         index: read("ifindex")?.parse().ok()?,
         name: path.file_name()?.to_str()?.to_owned(),
-        mac: read("address")?.parse().ok()?,
+        mac: in_bond.clone().or_else(|| read("address"))?.parse().ok()?,
         has_device: path.join("device").exists(),
-        has_master: path.join("master").exists(),
+        has_master: path.join("master").exists() && in_bond.is_none(),
+        device: device(&path.join("device")).unwrap_or_default(),
         has_carrier: read("carrier").is_some_and(|carrier| carrier == "1"),
+    })
+}
+
+fn device(link: &Path) -> Option<Device> {
+    let path = fs::canonicalize(link).ok()?;
+    let mut buses = path.iter().rev().filter_map(|part| part.to_str());
+    let is_usb = buses.clone().any(|part| part.starts_with("usb"));
+    let driver = fs::read_link(path.join("driver")).ok();
+    Some(Device {
+        // A virtio card is a device below its PCI device.
+        pci: buses.find_map(pci_address).filter(|_| !is_usb),
+        driver: driver.and_then(|driver| Some(driver.file_name()?.to_str()?.to_owned())),
+        is_usb,
     })
 }
 
@@ -53,6 +70,7 @@ mod tests {
             has_device: true,
             has_master: false,
             has_carrier: true,
+            device: Device::default(),
         };
         assert_eq!(nics(dir.path()), [expected]);
     }

@@ -2,14 +2,16 @@
 //! configured one is refused, because certificates and other machines use the configured one.
 
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
+use machine_config::link::{self, ExtraNetwork};
 use machine_config::machine::{Addressing, Network};
+use serde::{Deserialize, Serialize};
 
 use super::lease::Lease;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     pub address: Ipv4Net,
     pub routes: Vec<Route>,
@@ -18,7 +20,7 @@ pub struct Plan {
     pub time_servers: Vec<Ipv4Addr>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     pub to: Ipv4Net,
     /// None if the destination is on the link.
@@ -52,6 +54,21 @@ fn default_route(via: Ipv4Addr) -> Route {
     Route { to: DEFAULT_ROUTE, via: Some(via) }
 }
 
+fn routes(configured: &[link::Route]) -> impl Iterator<Item = Route> {
+    configured.iter().filter_map(|route| match (route.to, route.via) {
+        (IpNet::V4(to), None) => Some(Route { to, via: None }),
+        (IpNet::V4(to), Some(IpAddr::V4(via))) => Some(Route { to, via: Some(via) }),
+        _ => None,
+    })
+}
+
+/// None for an IPv6 network.
+pub(super) fn extra(network: &ExtraNetwork) -> Option<Plan> {
+    let IpNet::V4(address) = network.address else { return None };
+    let routes = routes(&network.routes).collect();
+    Some(Plan { address, routes, mtu: None, resolvers: Vec::new(), time_servers: Vec::new() })
+}
+
 /// None if the config uses DHCP.
 pub fn fixed(network: &Network) -> Option<Result<Plan, PlanError>> {
     let Addressing::Static { subnet, gateway } = network.addressing else { return None };
@@ -60,7 +77,7 @@ pub fn fixed(network: &Network) -> Option<Result<Plan, PlanError>> {
     }
     Some(Ok(Plan {
         address: subnet,
-        routes: gateway.map(default_route).into_iter().collect(),
+        routes: gateway.map(default_route).into_iter().chain(routes(&network.routes)).collect(),
         mtu: None,
         resolvers: network.resolvers.clone(),
         time_servers: network.time_servers.clone(),
@@ -71,7 +88,9 @@ pub fn leased(network: &Network, lease: &Lease) -> Result<Plan, PlanError> {
     if lease.address != network.address {
         return Err(PlanError::OtherAddress { given: lease.address, configured: network.address });
     }
-    let plan = temporary(lease)?;
+    let mut plan = temporary(lease)?;
+    plan.routes.retain(|leased| routes(&network.routes).all(|own| own.to != leased.to));
+    plan.routes.extend(routes(&network.routes));
     let or_leased =
         |own: &[Ipv4Addr], leased: Vec<Ipv4Addr>| if own.is_empty() { leased } else { own.to_vec() };
     Ok(Plan {

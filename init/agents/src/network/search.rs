@@ -14,8 +14,8 @@ use super::apply::Links;
 use super::dhcp::{Dhcp, Event};
 use super::lease::Lease;
 use super::nic::{Hints, Nic, NoNic, candidates};
-use super::observe;
 use super::plan::PlanError;
+use super::{interfaces, observe};
 
 /// At first, the boot waits for a carrier.
 const CARRIER_POLL: Duration = Duration::from_millis(20);
@@ -39,6 +39,8 @@ pub(crate) enum Problem {
 #[derive(Debug)]
 pub(crate) struct Search {
     hints: Hints,
+    /// The only interface to ask on.
+    interface: Option<String>,
     host_name: Option<String>,
     wanted: Option<Ipv4Addr>,
     /// Interfaces that were brought up, because only then they have a carrier.
@@ -53,6 +55,7 @@ impl Search {
     pub(crate) fn new(hints: Hints, host_name: Option<&str>, wanted: Option<Ipv4Addr>) -> Self {
         Self {
             hints,
+            interface: None,
             host_name: host_name.map(str::to_owned),
             wanted,
             up: BTreeSet::new(),
@@ -60,6 +63,11 @@ impl Search {
             offered: None,
             since: Instant::now(),
         }
+    }
+
+    /// Asks on this bond, VLAN or card only.
+    pub(crate) fn on(self, interface: String) -> Self {
+        Self { interface: Some(interface), ..self }
     }
 
     /// Waits for a lease. May be interrupted.
@@ -90,7 +98,10 @@ impl Search {
 
     /// Starts clients on NICs that have a carrier now.
     async fn refresh(&mut self, links: &Links) -> Result<Vec<Nic>, NoNic> {
-        let found = candidates(&observe::nics(Path::new(NET_CLASS)), self.hints)?;
+        let found = match &self.interface {
+            Some(name) => vec![interfaces::find(name).ok_or(NoNic::None)?],
+            None => candidates(&observe::nics(Path::new(NET_CLASS)), self.hints)?,
+        };
         self.clients.retain(|client| found.iter().any(|nic| nic.index == client.nic().index));
         for nic in &found {
             if !self.up.contains(&nic.index) {

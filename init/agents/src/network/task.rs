@@ -11,11 +11,13 @@ use tokio::time::{sleep, timeout};
 
 use super::apply::{LinkError, Links};
 use super::dhcp::{Dhcp, Event};
+use super::layout::{Layout, Networks, Step};
 use super::lease::Lease;
 use super::nic::{Hints, Nic, candidates, choose};
-use super::plan::{Plan, PlanError, fixed, leased};
+use super::plan::{Plan, PlanError, extra, fixed, leased};
+use super::record::Record;
 use super::search::Search;
-use super::{NET_CLASS, boot_nic, etc, observe};
+use super::{NET_CLASS, boot_nic, etc, interfaces, observe};
 use crate::clock;
 use crate::machine::{self, MachineError};
 use node_common::files::{self, FileError};
@@ -52,18 +54,23 @@ pub fn run() -> Result<(), NetworkAgentError> {
         .map_err(start("starting the runtime"))?;
     runtime.block_on(async {
         let links = Links::open().map_err(start("opening a netlink socket"))?;
-        Agent { config, links, notifier: Notifier::from_environment() }.serve().await
+        let (networks, notifier) = (Networks::of(&config.network), Notifier::from_environment());
+        let record = Record { complete: None, ..Record::read() };
+        Agent { config, networks, links, record, notifier }.serve().await
     })
 }
 
 struct Agent {
     config: PlainConfig,
+    networks: Networks,
     links: Links,
+    record: Record,
     notifier: Notifier,
 }
 
 /// How the machine reaches its network.
 struct Connection {
+    /// The only card, or the first one of a bond.
     nic: Nic,
     plan: Plan,
     /// Without a static address.
@@ -98,12 +105,13 @@ impl Agent {
         }
     }
 
-    /// Waits for the NIC of a static address.
+    /// Waits for a card of the machines' network.
     async fn nic(&mut self, hints: Hints) -> Result<Nic, NetworkAgentError> {
         let mut carriers = Vec::new();
         let mut settled = Instant::now();
         loop {
-            let found = candidates(&observe::nics(Path::new(NET_CLASS)), hints);
+            let nics = observe::nics(Path::new(NET_CLASS));
+            let found = self.networks.cards(0, &nics, hints).and_then(|own| candidates(&own, hints));
             if let Ok(found) = &found {
                 // A NIC has no carrier before it is up.
                 for nic in found {
@@ -126,13 +134,31 @@ impl Agent {
     async fn lease(&mut self, hints: Hints) -> Result<Connection, NetworkAgentError> {
         let wanted = self.config.network.address;
         let mut search = Search::new(hints, Some(self.config.header.machine.as_str()), Some(wanted));
+        let mut card = None;
+        if self.config.network.is_plain() {
+            self.arrange(&[]).await?;
+        } else {
+            card = Some(self.nic(hints).await?);
+        }
         loop {
+            // More cards of a bond may appear while the machine waits.
+            if let Some(card) = &card {
+                let layout = self.layout(card);
+                self.arrange(&layout.steps).await?;
+                search = search.on(layout.main().unwrap_or_default());
+            }
             let report = |problem: super::search::Problem| self.notifier.problem(&problem.to_string());
-            let (dhcp, lease) = search.lease(&self.links, report).await;
+            let Ok((dhcp, lease)) = timeout(CARRIER_INTERVAL, search.lease(&self.links, report)).await else {
+                continue;
+            };
             match leased(&self.config.network, &lease) {
                 Ok(plan) => {
                     publish_lease(&lease, &plan)?;
-                    return Ok(Connection { nic: dhcp.nic().clone(), plan, dhcp: Some(dhcp) });
+                    return Ok(Connection {
+                        nic: card.unwrap_or_else(|| dhcp.nic().clone()),
+                        plan,
+                        dhcp: Some(dhcp),
+                    });
                 }
                 Err(error) => self.notifier.problem(&error.to_string()),
             }
@@ -148,24 +174,31 @@ impl Agent {
         let mut repaired = Instant::now();
         let mut had_carrier = Instant::now();
         loop {
-            if repaired.elapsed() >= REPAIR_INTERVAL {
-                refused = self.repair(&nic, &plan).await;
+            let nics = observe::nics(Path::new(NET_CLASS));
+            if nics.iter().all(|found| found.index != nic.index) {
+                return Ok(());
+            }
+            let layout = self.layout(&nic);
+            if repaired.elapsed() >= REPAIR_INTERVAL || layout.steps != self.record.steps {
+                refused = self.apply(&layout, &plan).await?.unwrap_or_else(|problem| vec![problem]);
                 repaired = Instant::now();
             }
-            let nics = observe::nics(Path::new(NET_CLASS));
-            let Some(present) = nics.iter().find(|found| found.index == nic.index) else { return Ok(()) };
-            if present.has_carrier {
+            let unplugged = layout.unplugged(&nics);
+            if unplugged.is_empty() {
                 had_carrier = Instant::now();
             }
             // A link needs some seconds after it was brought up.
-            let carrier = (had_carrier.elapsed() >= CARRIER_INTERVAL)
-                .then(|| format!("{nic} has no carrier: check its cable and switch"));
-            let refused_texts = refused.iter().map(|text| format!("{}: {text}", nic.name));
+            let unplugged = unplugged.iter().filter(|_| had_carrier.elapsed() >= CARRIER_INTERVAL);
+            let carriers = unplugged.map(|nic| format!("{nic} has no carrier: check its cable and switch"));
             let problems: Vec<String> =
-                carrier.into_iter().chain(refused_texts).chain(lease_problem.clone()).collect();
+                carriers.chain(refused.clone()).chain(lease_problem.clone()).collect();
             // All problems are shown at once, as long as they exist.
             match problems.is_empty() {
-                true => self.notifier.solved(&format!("has {} on {}", plan.address, nic.name)),
+                true => self.notifier.solved(&format!(
+                    "has {} on {}",
+                    plan.address,
+                    layout.main().unwrap_or_default()
+                )),
                 false => self.notifier.problem(&problems.join("; ")),
             }
             let next = async {
@@ -215,9 +248,9 @@ impl Agent {
         let servers: String = servers.iter().map(|server| format!("{server}\n")).collect();
         files::replace(Path::new(paths::TIME_SERVERS), servers.as_bytes(), 0o644)?;
         let refused = loop {
-            match self.links.apply(nic.index, plan).await {
-                Ok(applied) => break texts(&applied.refused),
-                Err(error) => self.notifier.problem(&format!("{}: {error}", nic.name)),
+            match self.apply(&self.layout(nic), plan).await? {
+                Ok(refused) => break refused,
+                Err(problem) => self.notifier.problem(&problem),
             }
             sleep(RETRY_DELAY).await;
         };
@@ -232,21 +265,54 @@ impl Agent {
         Ok(refused)
     }
 
-    async fn repair(&self, nic: &Nic, plan: &Plan) -> Vec<String> {
-        match self.links.apply(nic.index, plan).await {
-            Ok(applied) => {
-                if applied.missing {
-                    tracing::warn!(nic = nic.name, address = %plan.address, "restored a missing address");
-                }
-                texts(&applied.refused)
-            }
-            Err(error) => vec![error.to_string()],
-        }
+    fn layout(&self, card: &Nic) -> Layout {
+        self.networks.layout(card, &observe::nics(Path::new(NET_CLASS)), self.hints())
     }
-}
 
-fn texts(errors: &[LinkError]) -> Vec<String> {
-    errors.iter().map(ToString::to_string).collect()
+    /// Makes bonds and VLANs, and removes old ones. Returns the errors of the kernel.
+    async fn arrange(&mut self, steps: &[Step]) -> Result<Vec<String>, FileError> {
+        self.links.undo(&self.record.steps, steps).await;
+        self.record.steps = steps.to_vec();
+        self.record.write()?;
+        Ok(self.links.arrange(steps).await.iter().map(ToString::to_string).collect())
+    }
+
+    /// Makes all settings, and returns the problems. The inner error says why the machine lacks its own address.
+    async fn apply(&mut self, layout: &Layout, own: &Plan) -> Result<Result<Vec<String>, String>, FileError> {
+        let mut problems = self.arrange(&layout.steps).await?;
+        let wanted = [Some(own.clone())].into_iter().chain(self.config.network.extra.iter().map(extra));
+        let (mut plans, mut names) = (Vec::new(), Vec::new());
+        for (plan, interface) in wanted.zip(&layout.interfaces) {
+            problems.extend(interface.as_ref().err().map(ToString::to_string));
+            if let (Some(plan), Some(nic)) = (plan, interface.as_deref().ok().and_then(interfaces::find)) {
+                plans.push((nic.index, Plan { mtu: layout.mtu(&nic.name).or(plan.mtu), ..plan }));
+                names.push(nic.name);
+            }
+        }
+        self.links.withdraw(&self.record.plans, &plans).await;
+        let before = std::mem::replace(&mut self.record.plans, plans);
+        self.record.write()?;
+        let mut has_address = false;
+        for (entry @ (index, plan), nic) in self.record.plans.iter().zip(names) {
+            let refused = match self.links.apply(*index, plan).await {
+                Ok(applied) => {
+                    if applied.missing && before.contains(entry) {
+                        tracing::warn!(nic, address = %plan.address, "restored a missing address");
+                    }
+                    has_address |= plan.address == own.address;
+                    applied.refused
+                }
+                Err(error) => vec![error],
+            };
+            problems.extend(refused.iter().map(|error| format!("{nic}: {error}")));
+        }
+        if !has_address {
+            return Ok(Err(problems.join("; ")));
+        }
+        self.record.complete = Some((self.config.network.clone(), self.config.header.mac.clone()));
+        self.record.write()?;
+        Ok(Ok(problems))
+    }
 }
 
 /// Publishes the lease for the node API.

@@ -15,8 +15,8 @@ use trust::pki::{Leaf, Usage};
 use super::etcd::{HTTP_PORT, READY_PATH};
 use super::kubeconfig::{Credentials, kubeconfig};
 use super::{
-    ADMIN_LIFETIME, CertificateSpec, Issuer, ORDINARY_LIFETIME, Rendered, etcd_proxy, kubernetes,
-    metrics_address, pki, tls_min_version, urls, virtual_address,
+    ADMIN_LIFETIME, CertificateSpec, Issuer, ORDINARY_LIFETIME, Rendered, etcd_proxy, etcd_urls, kubernetes,
+    metrics_address, pki, tls_min_version, virtual_address,
 };
 
 pub(super) const LOCAL_API: &str = "https://127.0.0.1:6443";
@@ -162,7 +162,7 @@ fn apiserver_names(config: &MachineConfig) -> (Vec<String>, Vec<IpAddr>) {
 fn wait_etcd(config: &MachineConfig) -> Vec<String> {
     let members = config.cluster.with_part(Part::Etcd);
     let mut args = vec!["https".to_owned()];
-    args.extend(urls(members, HTTP_PORT).into_iter().map(|url| format!("{url}{READY_PATH}")));
+    args.extend(etcd_urls(members, HTTP_PORT).into_iter().map(|url| format!("{url}{READY_PATH}")));
     for (option, file) in [
         ("--ca", "etcd-ca.crt"),
         ("--cert", "apiserver-etcd-client.crt"),

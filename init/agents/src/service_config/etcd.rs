@@ -5,6 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use machine_config::MachineConfig;
+use machine_config::link::Traffic;
 use machine_config::machine::EtcdConfig;
 use machine_config::service::Group;
 use serde_json::json;
@@ -33,7 +34,7 @@ pub(super) fn render(config: &MachineConfig, etcd: &EtcdConfig, out: &mut Render
 
 fn certificates(config: &MachineConfig) -> [CertificateSpec; 2] {
     let name = config.header.machine.to_string();
-    let address = IpAddr::from(config.network.address);
+    let address = IpAddr::from(config.address_for(Traffic::Etcd));
     let spec = |file, dns_names, addresses| CertificateSpec {
         name: file,
         issuer: Issuer::Etcd,
@@ -56,7 +57,7 @@ fn certificates(config: &MachineConfig) -> [CertificateSpec; 2] {
 }
 
 fn flags(config: &MachineConfig, etcd: &EtcdConfig) -> Vec<String> {
-    let (name, address) = (&config.header.machine, config.network.address);
+    let (name, address) = (&config.header.machine, config.address_for(Traffic::Etcd));
     vec![
         format!("--name={name}"),
         format!("--data-dir={}", paths::ETCD_DATA),

@@ -7,6 +7,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use machine_config::link::Traffic;
 use machine_config::{MachineConfig, Part};
 
 use super::etcd::{HEALTH_PORT, READY_PATH};
@@ -69,8 +70,13 @@ pub(super) fn render(config: &MachineConfig, out: &mut Rendered) {
     let check = if config.cluster.with_part(Part::Etcd).count() > 1 { " check" } else { "" };
     for member in config.cluster.with_part(Part::Etcd) {
         // Writing to a String cannot fail.
-        let _ =
-            writeln!(text, "    server {} {}:2379{check} {}", member.name, member.address, lb::LOST_AFTER);
+        let _ = writeln!(
+            text,
+            "    server {} {}:2379{check} {}",
+            member.name,
+            member.address_for(Traffic::Etcd),
+            lb::LOST_AFTER
+        );
     }
     out.text(Path::new(paths::HAPROXY).join("etcd-proxy.cfg"), text);
 }

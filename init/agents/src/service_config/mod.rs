@@ -26,6 +26,7 @@ use std::path::{Path, PathBuf};
 
 use machine_config::MachineConfig;
 use machine_config::kubernetes::TlsVersion;
+use machine_config::link::Traffic;
 use machine_config::machine::{Api, Machine, PartConfigs};
 use machine_config::pem::Authority;
 use machine_config::service::{Group, Overlay};
@@ -195,8 +196,8 @@ fn kubernetes(name: &str) -> String {
     format!("{}/{name}", paths::KUBERNETES)
 }
 
-fn urls<'a>(machines: impl Iterator<Item = &'a Machine>, port: u16) -> Vec<String> {
-    machines.map(|machine| format!("https://{}:{port}", machine.address)).collect()
+fn etcd_urls<'a>(machines: impl Iterator<Item = &'a Machine>, port: u16) -> Vec<String> {
+    machines.map(|machine| format!("https://{}:{port}", machine.address_for(Traffic::Etcd))).collect()
 }
 
 #[cfg(test)]

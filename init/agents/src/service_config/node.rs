@@ -5,6 +5,7 @@ use std::path::Path;
 use ipnet::Ipv4Net;
 use machine_config::MachineConfig;
 use machine_config::kubernetes::{Included, NetworkPlugin, SysctlPattern, node_pod_prefix};
+use machine_config::link::Traffic;
 use machine_config::machine::BootstrapToken;
 use machine_config::pem::Certificate;
 use machine_config::service::Group;
@@ -243,7 +244,7 @@ fn flannel_flags(config: &MachineConfig) -> Vec<String> {
     vec![
         format!("--kubeconfig-file={}", kubernetes("node.conf")),
         format!("--node-name={}", config.header.machine),
-        format!("--iface={}", config.network.address),
+        format!("--iface={}", config.address_for(Traffic::Pods)),
         format!("--net-config-path={}", kubernetes("flannel.json")),
         "--subnet-file=/run/flannel/subnet.env".to_owned(),
         format!("--cni-config-file={CNI_DIRECTORY}/10-slipway.conflist"),

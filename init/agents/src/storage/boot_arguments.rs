@@ -7,6 +7,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 
 use image_format::disk::ARGUMENTS_AT;
+use machine_config::link::Link;
 
 use super::observe;
 use super::partition::{Disk, write_at};
@@ -14,7 +15,7 @@ use super::partition::{Disk, write_at};
 /// One sector, so that the text is whole.
 pub(super) const LENGTH: usize = 512;
 const PREFIX: &str = "slipway was booted with: ";
-const KEPT: [&str; 2] = ["slipway.config=", "BOOTIF="];
+const KEPT: [&str; 3] = ["slipway.config=", "BOOTIF=", Link::ARGUMENT];
 
 pub(super) fn store(disk: &mut impl Disk) -> io::Result<()> {
     match encode(&fs::read_to_string("/proc/cmdline")?) {

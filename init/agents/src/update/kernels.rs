@@ -21,6 +21,8 @@ pub(super) struct Kernel {
     pub(super) is_signed: bool,
     /// Whether its system reads configs with settings that it does not know. Those of the first release do not.
     pub(super) ignores_settings: bool,
+    /// The newest schema of machine configs that the system reads.
+    pub(super) schema: i64,
     entry: Entry,
 }
 
@@ -47,6 +49,10 @@ fn inspect<D: Read + Seek>(volume: &mut Volume<D>, entry: Entry) -> Option<Kerne
         version: version.to_owned(),
         is_signed: uki::is_signed(&head),
         ignores_settings: os_release.lines().any(|line| line == uki::IGNORES_SETTINGS),
+        schema: os_release
+            .lines()
+            .find_map(|line| line.strip_prefix(uki::READS_SCHEMA)?.parse().ok())
+            .unwrap_or(2),
         entry,
     })
 }

@@ -13,6 +13,7 @@ use image_format::kernel_name::{KernelName, KernelState};
 use image_format::update::{Header, SignedHeader};
 use image_format::{Digest, cmdline, slot};
 use jiff::Timestamp;
+use machine_config::first_release::unknown_settings;
 use node_api::reply::{MissingBlocks, UpdateName, Upgrade, UpgradePhase};
 use node_common::control::CONTROL;
 use node_common::control::client;
@@ -32,7 +33,7 @@ use super::offer::{self, Machine};
 use super::record::{Failure, Record};
 use super::trial::{Trial, Verdict};
 use super::write::{Target, write};
-use crate::config::{trusted_keys, unknown_settings};
+use crate::config::{self, trusted_keys};
 use crate::storage::install::{check_slot, step};
 
 const POLL: Duration = Duration::from_secs(1);
@@ -291,7 +292,10 @@ impl Updater {
         let Kernels { running, other } = system.kernels()?;
         let old = other.filter(|other| other.name.state == KernelState::Good);
         let old = old.ok_or("there is no earlier version on the disk")?;
-        let unknown = if old.ignores_settings { BTreeSet::new() } else { unknown_settings()? };
+        let config = config::stored()?;
+        let is_readable = old.ignores_settings
+            && config.get("schema").and_then(toml::Value::as_integer) <= Some(old.schema);
+        let unknown = if is_readable { BTreeSet::new() } else { unknown_settings(&config) };
         if !unknown.is_empty() {
             let settings: Vec<&str> = unknown.iter().map(String::as_str).collect();
             return Err(format!(

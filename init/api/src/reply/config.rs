@@ -30,6 +30,10 @@ wire! {
         /// Why the machine uses the config only after a reboot. Absent if it uses the config already
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub reboot_because: Option<String>,
+        /// The machine tries the config's network settings, and undoes them after this time. To confirm them, repeat the
+        /// request on new connections until this field is absent
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub confirm_within_ms: Option<u64>,
     }
 
     #[derive(Eq)]

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use crate::CableSpec;
 use crate::error::{Error, Result};
 use crate::machine::place::Place;
 use crate::machine::spec::{Boot, Card, Disk, DiskDevice, Firmware, MachineSpec};
@@ -126,19 +127,42 @@ pub(super) fn disks(disks: &[Disk], place: &Place) -> Words {
     arguments
 }
 
-pub(super) fn card(spec: &MachineSpec, place: &Place) -> Words {
+/// The port of QEMU's guest agent, as libvirt and Proxmox add it.
+pub(super) fn guest_agent(place: &Place) -> Words {
+    let socket =
+        format!("socket,id=agent,server=on,wait=off,path={}", text(&place.scratch().join("guest-agent")));
+    words([
+        "-chardev",
+        &socket,
+        "-device",
+        "virtio-serial-pci",
+        "-device",
+        "virtserialport,chardev=agent,name=org.qemu.guest_agent.0",
+    ])
+}
+
+pub(super) fn cards(spec: &MachineSpec, place: &Place) -> Words {
+    spec.cables().iter().enumerate().flat_map(|(number, own)| card(spec, number, own, place)).collect()
+}
+
+fn card(spec: &MachineSpec, number: usize, own: &CableSpec, place: &Place) -> Words {
     let cable = json!({
-        "type": "stream", "id": "net0", "server": false,
-        "addr": { "type": "unix", "path": text(&place.cable()) },
+        "type": "stream", "id": format!("net{number}"), "server": false,
+        "addr": { "type": "unix", "path": text(&place.cable(number)) },
     });
     let model = match spec.card {
         Card::Virtio => "virtio-net-pci",
         Card::E1000e => "e1000e",
     };
-    let mut device = format!("{model},netdev=net0,mac={}", spec.mac);
+    let mut device = format!("{model},id=card{number},netdev=net{number},mac={}", own.mac);
+    device.extend(own.slot.map(|slot| format!(",addr={slot:#x}")));
+    if own.lacp_key.is_some() && spec.card == Card::Virtio {
+        // 802.3ad uses only cards with a speed.
+        device.push_str(",speed=1000,duplex=full");
+    }
     // OVMF has a driver for virtio. Everything else boots from the network with the card's own ROM.
     let (boot_index, needs_rom) = match &spec.boot {
-        Boot::Firmware { network_boot_index: Some(index), firmware, .. } => {
+        Boot::Firmware { network_boot_index: Some(index), firmware, .. } if number == 0 => {
             (Some(index), *firmware == Firmware::Bios {} || spec.card != Card::Virtio)
         }
         _ => (None, false),

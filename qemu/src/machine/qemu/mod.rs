@@ -84,7 +84,8 @@ impl Driver for Qemu {
         let devices = [
             hardware::boot(&spec.boot, place)?,
             hardware::disks(&spec.disks, place),
-            hardware::card(spec, place),
+            hardware::cards(spec, place),
+            hardware::guest_agent(place),
         ];
         arguments.extend(devices.into_iter().flatten().map(OsString::from));
         Ok(Invocation {
@@ -106,6 +107,11 @@ impl Driver for Qemu {
         let operations = 1000_u64.checked_div(milliseconds).map_or(0, |per_second| per_second.max(1));
         let limits = json!({ "path": hardware::THROTTLE, "property": "limits", "value": { "iops-total": operations } });
         Some(Box::pin(async move { qmp::execute(&monitor(place), "qom-set", limits).await }))
+    }
+
+    fn set_carrier<'a>(&'a self, place: &'a Place, cable: usize, on: bool) -> Pending<'a, Result<()>> {
+        let link = json!({ "name": format!("card{cable}"), "up": on });
+        Box::pin(async move { qmp::execute(&monitor(place), "set_link", link).await })
     }
 
     fn reset_in_place<'a>(&'a self, place: &'a Place) -> Pending<'a, Result<()>> {
@@ -154,6 +160,7 @@ mod tests {
 
     fn spec(boot: Boot, disks: Vec<Disk>) -> MachineSpec {
         MachineSpec {
+            cables: Vec::new(),
             name: "w1".into(),
             boot,
             disks,

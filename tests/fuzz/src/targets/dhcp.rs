@@ -23,6 +23,9 @@ pub(super) fn run(input: &[u8]) {
     let message = if is_frame { payload(bytes) } else { Some(bytes) };
     let Some(Reply { lease, .. }) = message.and_then(Reply::parse) else { return };
     let network = Network {
+        link: Default::default(),
+        routes: Vec::new(),
+        extra: Vec::new(),
         addressing: Addressing::Dhcp {},
         address: ADDRESS,
         resolvers: Vec::new(),

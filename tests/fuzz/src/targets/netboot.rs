@@ -20,6 +20,7 @@ const PACKETS: usize = 32;
 
 fn machines() -> Machines {
     Machines(vec![Machine {
+        link: Default::default(),
         name: "lb1".to_owned(),
         role: "lb".to_owned(),
         address: Ipv4Addr::new(10, 77, 0, 10),
@@ -51,8 +52,11 @@ fn dhcp(mut input: Input<'_>) {
         resolvers: Vec::new(),
         time_servers: Vec::new(),
     };
-    let service =
-        Service { address: SERVER, http_port: 8080, subnet: (input.below(2) == 0).then_some(subnet) };
+    let service = Service {
+        address: SERVER,
+        http_port: 8080,
+        subnets: (input.below(2) == 0).then_some(subnet).into_iter().collect(),
+    };
     let port = if input.below(2) == 0 { Port::Dhcp } else { Port::BootServer };
     if let Ok(reply) = answer(input.rest(), port, &machines(), &service) {
         assert_eq!(reply.machine.as_deref(), Some("lb1"), "only known machines get a reply");

@@ -18,6 +18,7 @@ use trust::pki::CertInfo;
 use super::diagnostics::Diagnostics;
 use super::disk;
 use super::format::{Description, WrittenEndpoint};
+use super::site::MachineSubnet;
 use super::{Network, PlannedMachine};
 
 /// Smallest Service subnet: it has room for the API, the DNS and some Services.
@@ -69,16 +70,7 @@ fn with_part(plan: &Description, part: Part) -> impl DoubleEndedIterator<Item = 
 
 pub(super) fn networks(plan: &Description, errors: &mut Diagnostics<'_>) {
     let Network { machines, pods, services, gateway, domain, .. } = &plan.network;
-    let mut check_overlap = |a: (&str, &Ipv4Net), b: (&str, &Ipv4Net), path| {
-        if a.1.contains(&b.1.network()) || b.1.contains(&a.1.network()) {
-            let message = format!("the networks of {} ({}) and {} ({}) overlap", a.0, a.1, b.0, b.1);
-            errors.add(path, message);
-        }
-    };
     let (pods_at, services_at) = ("network.pods", "network.services");
-    check_overlap(("machines", machines), ("pods", pods), pods_at);
-    check_overlap(("machines", machines), ("services", services), services_at);
-    check_overlap(("pods", pods), ("services", services), services_at);
     if services.prefix_len() > SERVICE_PREFIX_MAX {
         let message = format!("{services} is too small for Services: use /{SERVICE_PREFIX_MAX} or larger");
         errors.add(services_at, message);
@@ -99,9 +91,8 @@ pub(super) fn networks(plan: &Description, errors: &mut Diagnostics<'_>) {
 }
 
 pub(super) fn machines(plan: &Description, errors: &mut Diagnostics<'_>) {
-    let network = plan.network.machines;
     let (mut names, mut addresses, mut macs) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-    if let Some(gateway) = plan.network.gateway {
+    for gateway in plan.network.machine_subnets().filter_map(|subnet| subnet.gateway) {
         addresses.insert(gateway, "the gateway".to_owned());
     }
     for (n, machine) in plan.machines.iter().enumerate() {
@@ -113,6 +104,7 @@ pub(super) fn machines(plan: &Description, errors: &mut Diagnostics<'_>) {
         if let Some(other) = addresses.insert(*address, format!("machine {name}")) {
             refuse("address", format!("{address} is already the address of {other}"));
         }
+        let network = plan.network.subnet_of(*address).subnet;
         if !is_host(network, *address) {
             refuse("address", format!("{address} is not a host address in {network}"));
         }
@@ -267,11 +259,20 @@ pub(super) fn endpoint(plan: &Description, errors: &mut Diagnostics<'_>) -> Endp
 
 /// Why machines cannot share `address`.
 fn virtual_address_problem(plan: &Description, address: Ipv4Addr) -> Option<String> {
-    let network = plan.network.machines;
+    let MachineSubnet { subnet: network, gateway, .. } = plan.network.subnet_of(address);
     if !is_host(network, address) {
         return Some(format!("the virtual address {address} is not a host address in {network}"));
     }
-    let gateway = plan.network.gateway.filter(|gateway| *gateway == address);
+    let sharing = if with_part(plan, Part::Lb).next().is_some() { Part::Lb } else { Part::ControlPlane };
+    let is_elsewhere = |machine: &PlannedMachine| plan.network.subnet_of(machine.address).subnet != network;
+    if let Some((_, machine)) = with_part(plan, sharing).find(|(_, machine)| is_elsewhere(machine)) {
+        return Some(format!(
+            "machine {} is not in {network}, so it cannot take the virtual address: put all load balancers into that subnet, \
+             or all control planes if there are none",
+            machine.name
+        ));
+    }
+    let gateway = gateway.filter(|gateway| *gateway == address);
     let machine = plan.machines.iter().find(|machine| machine.address == address);
     let owner = gateway.map(|_| "the gateway".to_owned());
     let owner = owner.or_else(|| Some(format!("machine {}", machine?.name)))?;
@@ -307,7 +308,7 @@ fn split_endpoint(text: &str) -> Result<(String, Option<u16>), String> {
 }
 
 /// Whether a machine can have this address. Networks with two addresses have no broadcast address (RFC 3021).
-fn is_host(network: Ipv4Net, address: Ipv4Addr) -> bool {
+pub(super) fn is_host(network: Ipv4Net, address: Ipv4Addr) -> bool {
     let is_reserved = address == network.network() || address == network.broadcast();
     network.contains(&address) && (network.prefix_len() >= 31 || !is_reserved)
 }

@@ -35,7 +35,12 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
             None => message.to_owned(),
         };
     }
-    if message.contains("IPv4 address syntax") {
+    // Addresses of both families and networks have the same error.
+    let before = error.span().and_then(|at| text.get(..at.start)).unwrap_or_default();
+    let is_network = ["machines", "pods", "services", "subnet", "to"]
+        .iter()
+        .any(|key| before.trim_end_matches([' ', '\t', '=']).ends_with(key));
+    if message.contains("IPv4 address syntax") || (message.contains("IP address syntax") && !is_network) {
         return not_an_address(value.trim_matches(['"', '\'']));
     }
     if message.contains("IP address syntax") || message.contains("IP prefix") {

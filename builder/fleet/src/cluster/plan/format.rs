@@ -1,12 +1,13 @@
 //! The file format of a cluster's description. The comments and examples of its keys are the text of docs/cluster.md.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use machine_config::etcd_quota::EtcdQuota;
 use machine_config::kubernetes::Kubernetes;
+use machine_config::link::{Bond, CardSelector, Route, Traffic};
 use machine_config::mac::Mac;
 use machine_config::machine::{DiskSelector, Log, snapshot_every};
 use machine_config::node_label::Taint;
@@ -29,7 +30,8 @@ pub(super) struct Description {
     /// Where clients reach the Kubernetes API. Default: the only load balancer, or else the only control plane. Clusters
     /// with several of them need `virtual-address`, or a load balancer of your own. `endpoint = "api.example"` is short for `host`.
     pub(super) endpoint: Option<WrittenEndpoint>,
-    /// The networks of machines, pods and Services must not overlap.
+    /// The networks of machines, pods and Services must not overlap. [network.md](network.md) explains bonds, VLANs and
+    /// several networks.
     pub(super) network: Network,
     /// One section for each machine. Its name, role and address cannot change: remove the machine, and add it again.
     #[serde(rename = "machine", default)]
@@ -88,7 +90,7 @@ pub(super) struct WrittenEndpoint {
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Network {
-    /// The network of all machines, with its prefix length.
+    /// The network of the machines, with its prefix length.
     #[serde(deserialize_with = "subnet")]
     #[schemars(with = "String", example = &"10.77.0.0/24")]
     pub machines: Ipv4Net,
@@ -115,6 +117,80 @@ pub struct Network {
     #[serde(default = "domain")]
     #[schemars(example = &"cluster.local")]
     pub domain: String,
+    /// The cards for this network: MAC addresses, PCI addresses or drivers. Default: all that no other network uses.
+    #[serde(default)]
+    #[schemars(example = ["ixgbe"])]
+    pub cards: Vec<CardSelector>,
+    /// Joins the cards, so that a cable may fail. `"802.3ad"` needs LACP on the switch.
+    #[serde(default)]
+    #[schemars(example = &"active-backup")]
+    pub bond: Bond,
+    /// The tag of the network's frames: 1 to 4094, or 0 for none.
+    #[serde(default)]
+    #[schemars(example = 10)]
+    pub vlan: u16,
+    /// The largest packet. Default: that of the DHCP lease, or else 1500.
+    #[schemars(example = 9000)]
+    pub mtu: Option<u32>,
+    /// Routes besides that to the gateway. A machine gets those with `via` in its subnet, and those without `via`.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>", example = [BTreeMap::from([("to", "10.5.0.0/16"), ("via", "10.77.0.2")])])]
+    pub routes: Vec<Route>,
+    /// More subnets of machines, such as one for each rack. A machine belongs to the subnet that contains its address.
+    #[serde(default, rename = "subnet")]
+    pub subnets: Vec<Subnet>,
+    /// More networks, such as one for storage. A machine joins those that its `addresses` name.
+    #[serde(default)]
+    pub extra: Vec<Extra>,
+}
+
+#[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Subnet {
+    /// The subnet, with its prefix length.
+    #[schemars(with = "String", example = &"10.77.1.0/24")]
+    pub machines: IpNet,
+    /// The router to the other subnets.
+    #[schemars(example = &"10.77.1.1")]
+    pub gateway: IpAddr,
+    /// Default: that of `[network]`.
+    #[schemars(example = 11)]
+    pub vlan: Option<u16>,
+}
+
+#[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Extra {
+    /// 1 to 10 of a-z, 0-9 and `-`.
+    #[schemars(example = &"storage")]
+    pub name: String,
+    /// The subnet, with its prefix length.
+    #[schemars(with = "String", example = &"10.78.0.0/24")]
+    pub subnet: IpNet,
+    /// Traffic that uses this network instead of the machines': `"pods"`, `"etcd"`, `"node-api"`. The addresses for the
+    /// last two cannot change.
+    #[serde(default)]
+    #[schemars(example = ["pods", "etcd"])]
+    pub carries: BTreeSet<Traffic>,
+    /// As in `[network]`. Default: the card or bond of the machines' network, which needs a `vlan`.
+    #[serde(default)]
+    #[schemars(example = ["0000:3b:00.0", "0000:3b:00.1"])]
+    pub cards: Vec<CardSelector>,
+    /// Joins the network's own cards.
+    #[serde(default)]
+    #[schemars(example = &"802.3ad")]
+    pub bond: Bond,
+    /// As in `[network]`.
+    #[serde(default)]
+    #[schemars(example = 20)]
+    pub vlan: u16,
+    /// The largest packet. Default: 1500.
+    #[schemars(example = 9000)]
+    pub mtu: Option<u32>,
+    /// Other subnets that machines reach through this network.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>", example = [BTreeMap::from([("to", "10.79.0.0/16"), ("via", "10.78.0.1")])])]
+    pub routes: Vec<Route>,
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
@@ -137,10 +213,24 @@ pub struct PlannedMachine {
     #[serde(default)]
     #[schemars(example = &"dhcp")]
     pub addressing: PlannedAddressing,
-    /// MAC address of the network card to use. No machine without this card accepts the config. Default: see
+    /// MAC address of the network card to use, or of the first card of a bond. No machine without this card accepts the config. Default: see
     /// [network.md](network.md).
     #[schemars(with = "Option<String>", example = &"52:54:00:12:34:56")]
     pub mac: Option<Mac>,
+    /// Addresses in the networks of `[[network.extra]]`.
+    #[serde(default)]
+    #[schemars(example = BTreeMap::from([("storage", "10.78.0.41")]))]
+    pub addresses: BTreeMap<String, IpAddr>,
+    /// Cards by network, where they differ from the network's `cards`. A list alone is short for `machines`.
+    #[serde(default)]
+    #[schemars(example = BTreeMap::from([("machines", ["52:54:00:12:34:56"]), ("storage", ["mlx5_core"])]))]
+    pub cards: BTreeMap<String, Vec<CardSelector>>,
+    /// Replaces the `bond` of `[network]`, for a machine with other cables.
+    #[schemars(with = "Option<String>", example = &"none")]
+    pub bond: Option<Bond>,
+    /// Replaces the `vlan` of the machine's subnet, for example in a VM whose host adds the tag.
+    #[schemars(example = 0)]
+    pub vlan: Option<u16>,
     /// UUID from the firmware, by which `slipway serve` recognises the machine.
     #[schemars(with = "Option<String>", example = &"4c4c4544-0042-3010-8051-b4c04f4d4d32")]
     pub uuid: Option<Uuid>,

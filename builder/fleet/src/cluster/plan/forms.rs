@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use ipnet::Ipv4Net;
+use machine_config::link::MACHINES;
 use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue, Deserializer};
@@ -19,7 +20,7 @@ pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<(T, Positions), Pl
     let refuse = |error: &toml::de::Error, message| PlanError::at(&text, error.span(), message);
     let mut document =
         DeTable::parse(&text).map_err(|error| refuse(&error, explain_syntax(&text, &error)))?;
-    let network = prefix(document.get_ref());
+    let subnets = subnets(document.get_ref());
     expand(document.get_mut());
     loop {
         let error = match T::deserialize(Deserializer::from(document.clone())) {
@@ -28,7 +29,7 @@ pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<(T, Positions), Pl
         };
         let value = error.span().and_then(|at| find(document.get_mut(), &at));
         // Each round changes a value, and no value changes twice in the same way.
-        if !value.is_some_and(|value| correct(value, error.message(), network)) {
+        if !value.is_some_and(|value| correct(value, error.message(), &subnets)) {
             return Err(refuse(&error, explain(&text, &error)));
         }
     }
@@ -62,16 +63,21 @@ fn is_invisible(c: char) -> bool {
     matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}' | '\u{feff}')
 }
 
-/// The prefix length of the machines' network.
-fn prefix(document: &DeTable<'_>) -> Option<u8> {
-    let network = document.get("network")?.get_ref().get("machines")?.get_ref().as_str()?;
-    Some(network.parse::<Ipv4Net>().ok()?.prefix_len())
+/// The subnets in which machines have addresses.
+fn subnets(document: &DeTable<'_>) -> Vec<Ipv4Net> {
+    let Some(network) = document.get("network").map(Spanned::get_ref) else { return Vec::new() };
+    let lists = ["subnet", "extra"].into_iter().filter_map(|key| network.get(key)?.get_ref().as_array());
+    let sections = lists.flat_map(|list| list.iter().map(Spanned::get_ref)).chain([network]);
+    let subnet = |section: &DeValue<'_>| {
+        section.get("machines").or(section.get("subnet"))?.get_ref().as_str()?.parse().ok()
+    };
+    sections.filter_map(subnet).collect()
 }
 
-/// Short forms: `endpoint = "HOST"` and `disk = "/dev/sda"`.
+/// Short forms: `endpoint = "HOST"`, `disk = "/dev/sda"` and `cards = [CARD]`.
 fn expand(document: &mut DeTable<'_>) {
     let table = |name: &'static str, value: &mut Spanned<DeValue<'_>>| {
-        if value.get_ref().is_str() {
+        if value.get_ref().is_str() || (name == MACHINES && value.get_ref().is_array()) {
             let mut table = DeTable::new();
             table.insert(Spanned::new(value.span(), Cow::Borrowed(name)), value.clone());
             *value.get_mut() = DeValue::Table(table);
@@ -82,10 +88,15 @@ fn expand(document: &mut DeTable<'_>) {
     }
     let Some(DeValue::Array(machines)) = document.get_mut("machine").map(Spanned::get_mut) else { return };
     for machine in machines.iter_mut() {
-        if let DeValue::Table(machine) = machine.get_mut()
-            && let Some(disk) = machine.get_mut("disk")
-        {
+        let DeValue::Table(machine) = machine.get_mut() else { continue };
+        if let Some(disk) = machine.get_mut("disk") {
             table("path", disk);
+        }
+        if let Some(cards) = machine.get_mut("cards") {
+            if cards.get_ref().is_str() {
+                make_list(cards);
+            }
+            table(MACHINES, cards);
         }
     }
 }
@@ -109,26 +120,30 @@ fn find_in<'a, 'i>(
 }
 
 /// Corrects a value that was refused. Returns false if its meaning is not clear.
-fn correct(value: &mut Spanned<DeValue<'_>>, message: &str, network: Option<u8>) -> bool {
+fn correct(value: &mut Spanned<DeValue<'_>>, message: &str, subnets: &[Ipv4Net]) -> bool {
     if message.ends_with("expected a sequence") && !value.get_ref().is_array() {
-        let mut list = DeArray::new();
-        list.push(value.clone());
-        *value.get_mut() = DeValue::Array(list);
+        make_list(value);
         return true;
     }
     let Some(text) = value.get_ref().as_str() else { return false };
     let mut corrected: String = text.chars().filter(|c| !is_invisible(*c)).collect();
     corrected = corrected.trim().to_owned();
     // `ip address` prints addresses like this.
-    if message.contains("IPv4 address syntax")
+    if message.contains(" address syntax")
         && let Ok(subnet) = corrected.parse::<Ipv4Net>()
-        && [network, Some(32)].contains(&Some(subnet.prefix_len()))
+        && (subnet.prefix_len() == 32 || subnets.iter().any(|known| known.trunc() == subnet.trunc()))
     {
         corrected = subnet.addr().to_string();
     }
     let changes = corrected != text;
     *value.get_mut() = DeValue::String(Cow::Owned(corrected));
     changes
+}
+
+fn make_list(value: &mut Spanned<DeValue<'_>>) {
+    let mut list = DeArray::new();
+    list.push(value.clone());
+    *value.get_mut() = DeValue::Array(list);
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ mod forms;
 #[cfg(test)]
 mod reference;
 mod service_addresses;
+mod site;
+mod site_checks;
 
 use std::collections::BTreeMap;
 
@@ -60,6 +62,7 @@ impl Plan {
         let mut errors = Diagnostics::new(&positions);
         checks::disks(&mut description, &mut errors);
         checks::networks(&description, &mut errors);
+        site_checks::check(&description, &mut errors);
         addresses::check(&description, &mut errors);
         checks::certificates(&description, &mut errors);
         checks::machines(&description, &mut errors);

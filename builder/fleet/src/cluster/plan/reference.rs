@@ -26,8 +26,13 @@ A section can also be written in one line at the top of the file: `endpoint = { 
 const COMPLETE: &str = r#"
 name = "prod"
 endpoint = { virtual-address = "10.77.0.100" }
-network = { machines = "10.77.0.0/24" }
 log = { forward = "tls://logs.example:6514", ca = "" }
+
+[network]
+machines = "10.77.0.0/24"
+gateway = "10.77.0.1"
+subnet = [{ machines = "10.77.1.0/24", gateway = "10.77.1.1" }]
+extra = [{ name = "storage", subnet = "10.78.0.0/24", cards = ["ice"] }]
 
 [etcd.snapshot-store]
 url = "https://s3.example/backup"
@@ -42,6 +47,7 @@ credentials = { username = "node", password = "secret" }
 name = "w1"
 role = "worker"
 address = "10.77.0.41"
+addresses = { storage = "10.78.0.41" }
 disk = { serial = "S4EWNX0M" }
 
 [[machine]]
@@ -53,6 +59,7 @@ address = "10.77.0.10"
 name = "s1"
 role = "stacked"
 address = "10.77.0.11"
+addresses = { storage = "10.78.0.11" }
 "#;
 
 struct Section {

@@ -26,10 +26,17 @@ pub(super) fn check(
         };
         let machines =
             plan.machines.iter().map(|machine| (machine.address, format!("machine {}", machine.name)));
-        let gateway = plan.network.gateway.map(|address| (address, "the gateway".to_owned()));
+        let gateway = plan
+            .network
+            .machine_subnets()
+            .filter_map(|subnet| Some((subnet.gateway?, "the gateway".to_owned())));
         let shared = endpoint.virtual_address.map(|address| (address, "the Kubernetes API".to_owned()));
-        for (address, owner) in machines.chain(gateway).chain(shared) {
-            if (first..=last).contains(&IpAddr::V4(address)) {
+        let extra = plan.machines.iter().flat_map(|machine| {
+            machine.addresses.values().map(|address| (*address, format!("machine {}", machine.name)))
+        });
+        let own = machines.chain(gateway).chain(shared).map(|(address, owner)| (IpAddr::V4(address), owner));
+        for (address, owner) in own.chain(extra) {
+            if (first..=last).contains(&address) {
                 errors.add(SETTING, format!("{range} contains {address}, the address of {owner}"));
             }
         }
