@@ -15,9 +15,12 @@ fn main() -> ExitCode {
     match Path::new(&program).file_name() {
         Some(name) if name == modules::PROGRAM => return modules::main(&arguments),
         Some(name) if name == agents::pod_address::PROGRAM => return agents::pod_address::main(),
+        Some(name) if name == agents::guest::SHUTDOWN => return agents::guest::shutdown(&arguments),
         _ => {}
     }
     match arguments.split_first() {
+        // The kernel passes unknown words of its command line to PID 1.
+        _ if std::process::id() == 1 => first_process(&arguments),
         Some((program, rest)) if program == "agent" => agents::main(rest),
         Some((program, [])) if program == "apid" => process::run(apid::run),
         Some((program, rest)) if program == "etcd" => agents::etcd::start(rest),
@@ -34,8 +37,6 @@ fn main() -> ExitCode {
             shutdown::sync();
             ExitCode::SUCCESS
         }
-        // The kernel passes unknown words of its command line to PID 1.
-        _ if std::process::id() == 1 => first_process(&arguments),
         _ => {
             eprintln!("usage: init agent NAME | init apid | init probe KIND TARGET…");
             ExitCode::from(2)

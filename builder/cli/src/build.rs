@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use fleet::cluster::keys;
+use fleet::cluster::{directory, keys};
 use images::build::Options;
 use images::compose::TrustedKey;
 use images::emit::{Medium, RoleImage, SecureBootKey, Signatures};
 use images::make::{Made, Order, make};
-use images::profile::ComponentName;
+use images::profile::{ComponentName, Profiles};
 use images::size::{Sizes, mib};
 use serde_json::json;
 
@@ -31,6 +31,9 @@ pub struct Args {
     /// Minor version of Kubernetes in the images, such as `1.37`. Default: the one in the profiles
     #[arg(long, value_name = "VERSION")]
     kubernetes: Option<String>,
+    /// Add the `kernel-arguments` and `guest-agents` of the cluster in this directory
+    #[arg(long, value_name = "DIR")]
+    cluster: Option<PathBuf>,
     /// Compile faster, into larger programs. For development
     #[arg(long)]
     dev: bool,
@@ -76,10 +79,18 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     if let Some(version) = &args.kubernetes {
         build.profiles.use_kubernetes(version)?;
     }
+    add_cluster(&mut build.profiles, args.cluster.as_deref(), context)?;
     if args.dev {
         build.profiles.compile_for_development();
     }
     make(&Arc::new(build), &order, &|made| report(made, context))
+}
+
+/// Adds the settings of a cluster to all roles.
+pub fn add_cluster(profiles: &mut Profiles, cluster: Option<&Path>, context: &Context) -> anyhow::Result<()> {
+    let Some(cluster) = cluster else { return Ok(()) };
+    let plan = directory::read_plan(cluster, &context.catalog()?)?;
+    profiles.roles.values_mut().try_for_each(|role| role.add_system(&plan.system))
 }
 
 /// Signs with the Secure Boot key, if there is one.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use fleet::cluster::private_file::{self, Readers};
 use fleet::cluster::{config_disk, keys};
+use image_format::user_data::{CONFIG_DRIVE, NO_CLOUD};
 use jiff::Timestamp;
 use machine_config::admission::MachineContext;
 use machine_config::mac::Mac;
@@ -15,7 +16,7 @@ use trust::envelope::{self, PublicKey, Verified};
 use crate::{Context, node};
 
 /// Longest envelope that a machine reads.
-const ENVELOPE_MAX: u64 = 256 * 1024;
+const ENVELOPE_MAX: u64 = node_api::limits::CONFIG_BYTES_MAX as u64;
 
 /// Sign, verify and show machine configs
 #[derive(Debug, clap::Args)]
@@ -88,6 +89,20 @@ struct Disk {
     /// Disk image to write. Default: MACHINE-config.img
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Kind of volume
+    #[arg(long, value_enum, default_value_t)]
+    format: DiskFormat,
+}
+
+#[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
+enum DiskFormat {
+    /// ext4 with the label slipway-config
+    #[default]
+    Slipway,
+    /// FAT with the label cidata, as for cloud-init
+    Nocloud,
+    /// FAT with the label config-2, as OpenStack makes it
+    ConfigDrive,
 }
 
 #[derive(Debug, clap::Args)]
@@ -190,7 +205,16 @@ fn disk(args: &Disk) -> Result<()> {
     let output = args.output.clone().unwrap_or_else(|| format!("{}-config.img", args.machine).into());
     // The config has secrets: this creates the file with the right permissions.
     private_file::write(&output, b"", Readers::Owner)?;
-    config_disk::write(&output, &envelope)?;
+    let write = |kind| {
+        let image = config_disk::with_user_data(kind, args.machine.as_str(), &envelope)
+            .context("making the volume")?;
+        private_file::write(&output, &image, Readers::Owner)
+    };
+    match args.format {
+        DiskFormat::Slipway => config_disk::write(&output, &envelope)?,
+        DiskFormat::Nocloud => write(NO_CLOUD)?,
+        DiskFormat::ConfigDrive => write(CONFIG_DRIVE)?,
+    }
     eprintln!(
         "written: {} (attach it to {} as a disk, or write it to a USB stick with dd; it is needed only until the machine has started)",
         output.display(),
@@ -340,6 +364,7 @@ mod tests {
         fs::write(path("machines/w1.slipway"), "envelope").unwrap();
         let write = |machine: &str| {
             disk(&Disk {
+                format: DiskFormat::Slipway,
                 machine: machine.parse().unwrap(),
                 cluster: directory.path().to_owned(),
                 output: Some(path("w1.img")),

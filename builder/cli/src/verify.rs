@@ -18,6 +18,9 @@ pub struct Args {
     /// Version of Kubernetes that the image was built with, if it was given to `slipway build`
     #[arg(long, value_name = "VERSION")]
     kubernetes: Option<String>,
+    /// Cluster that the image was built for, if it was given to `slipway build`
+    #[arg(long, value_name = "DIR")]
+    cluster: Option<PathBuf>,
     /// Public key that the image trusts. Default: all of `~/.config/slipway/keys`
     #[arg(long = "trust-key", value_name = "FILE.pub")]
     trust_keys: Vec<PathBuf>,
@@ -40,6 +43,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
     if let Some(version) = &args.kubernetes {
         build.profiles.use_kubernetes(version)?;
     }
+    build::add_cluster(&mut build.profiles, args.cluster.as_deref(), context)?;
     images::verify::verify(&Arc::new(build), &file, &role, trusted)?;
     if context.json {
         println!("{}", serde_json::json!({"event": "result", "identical": true}));

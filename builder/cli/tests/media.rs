@@ -104,6 +104,13 @@ fn reference_tools_accept_a_disk_image() {
     assert!(fs::read(out.join("slot")).unwrap() == fs::read(bench.path("slot.img")).unwrap());
     bench.judge(&["qemu-img", "check", "/out/disk.qcow2"], &out);
     bench.judge(&["qemu-img", "compare", "/out/disk.raw", "/out/disk.qcow2"], &out);
+    for (medium, format) in [(Medium::Vmdk, "vmdk"), (Medium::Vhdx, "vhdx")] {
+        medium.publish(&bench.files(), &bench.tools, &out).unwrap();
+        bench.judge(
+            &["qemu-img", "compare", "-F", format, "/out/disk.raw", &format!("/out/disk.{format}")],
+            &out,
+        );
+    }
 }
 
 /// A unified kernel image that GRUB finds, but cannot start.

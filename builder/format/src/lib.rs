@@ -37,6 +37,7 @@ pub mod tar;
 pub mod uki;
 #[cfg(feature = "update")]
 pub mod update;
+pub mod user_data;
 pub mod verity;
 
 pub use digest::Digest;

@@ -8,15 +8,18 @@ const OF_THE_SERVER: [&str; 6] =
 
 /// Returns the objects of all documents in their order. The error is a text for the operator, with the line.
 pub fn parse(text: &str) -> Result<Vec<Value>, String> {
-    // YAML 1.1, as in Kubernetes: `0644` is a number in octal notation, and `yes` is true.
-    let options = serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
-    let documents: Vec<Value> =
-        serde_saphyr::from_multiple_with_options(text, options).map_err(|error| error.to_string())?;
     let mut objects = Vec::new();
-    for document in documents {
+    for document in documents(text)? {
         add(document, &mut objects)?;
     }
     Ok(objects)
+}
+
+/// Returns the documents as they are.
+pub fn documents(text: &str) -> Result<Vec<Value>, String> {
+    // YAML 1.1, as in Kubernetes: `0644` is a number in octal notation, and `yes` is true.
+    let options = serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
+    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| error.to_string())
 }
 
 fn add(mut object: Value, objects: &mut Vec<Value>) -> Result<(), String> {

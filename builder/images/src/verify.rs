@@ -69,11 +69,11 @@ impl Unpacked {
             }
             Some("iso") => (Medium::Iso, file.to_owned()),
             Some("raw") => (Medium::Disk, file.to_owned()),
-            Some("qcow2") => {
+            Some("qcow2" | "vmdk" | "vhdx") => {
                 run(&["qemu-img", "convert", "-O", "raw", "/in/file", "/out/disk"])?;
                 (Medium::Disk, directory.join("disk"))
             }
-            _ => bail!("{} is none of *.raw, *.qcow2, *.iso and *.efi", file.display()),
+            _ => bail!("{} is none of *.raw, *.qcow2, *.vmdk, *.vhdx, *.iso and *.efi", file.display()),
         };
         let outputs = [(LOADER, format!("/out/{LOADER}")), (KERNEL, format!("/out/{KERNEL}"))];
         if medium == Medium::Iso {

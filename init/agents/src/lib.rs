@@ -7,8 +7,10 @@ pub mod devices;
 pub mod enrol;
 pub mod etcd;
 pub mod firewall;
+pub mod guest;
 pub mod host_name;
 pub mod keepalived;
+pub mod kernel_settings;
 pub mod logind;
 pub mod machine;
 pub mod network;
@@ -43,6 +45,9 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
         "host-name" => Some(|| Ok(host_name::run()?)),
         "install" => Some(|| Ok(storage::install::run()?)),
         "storage" => Some(|| Ok(storage::run()?)),
+        "kernel-settings" => Some(|| Ok(kernel_settings::run()?)),
+        "qemu-guest" => Some(|| Ok(guest::qemu()?)),
+        "vmware-guest" => Some(|| Ok(guest::vmware()?)),
         "logind" => Some(|| Ok(logind::run()?)),
         "network" => Some(|| Ok(network::run()?)),
         "pstore" => Some(|| {

@@ -67,3 +67,6 @@ pub const KUBERNETES: &str = "/run/kubernetes";
 
 /// Like [`CONFIG_SOCKET`], for configs whose network settings the machine tries first.
 pub const CONFIG_TRIAL_SOCKET: &str = "/run/slipway/config/trial-socket";
+
+/// A file for each sysctl of the machine config, with its earlier value. PID 1 leaves these sysctls alone.
+pub const OWN_SYSCTLS: &str = "/run/slipway/sysctls";

@@ -6,6 +6,7 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use crate::is_default;
+use crate::oidc::Oidc;
 
 /// A setting with its default value is not written, so that machines with an older version accept the config.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +38,9 @@ pub struct Kubernetes {
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = false))]
     pub kube_proxy: Included,
+    /// Login with the tokens of an OpenID Connect server: see [settings.md](settings.md#login-by-oidc).
+    #[serde(skip_serializing_if = "is_default")]
+    pub oidc: Option<Oidc>,
 }
 
 impl Kubernetes {
@@ -167,6 +171,12 @@ pub fn node_pod_prefix(pods: Ipv4Net) -> u8 {
         ..=22 => 24,
         small => small.saturating_add(2).min(28),
     }
+}
+
+/// The addresses of a node for pods, without those of the network, the bridge and broadcasts.
+#[must_use]
+pub fn pod_addresses(pods: Ipv4Net) -> u32 {
+    (1_u32 << (32 - node_pod_prefix(pods))) - 3
 }
 
 #[cfg(test)]

@@ -20,6 +20,8 @@ pub use crate::log::{Log, SyslogServer};
 use crate::name::{ClusterId, ClusterName, MachineName, Part, RoleName};
 use crate::node_label::Taint;
 use crate::pem::{Authority, Certificate, PrivateKey, PublicKey, Secret};
+use crate::programs::Programs;
+use crate::proxy::Proxy;
 use crate::registry::Registries;
 use crate::snapshot_store::SnapshotStore;
 use crate::span::Span;
@@ -65,6 +67,13 @@ pub struct MachineConfig {
     /// For machines that run containerd.
     #[serde(default, rename = "registry", skip_serializing_if = "Registries::is_empty")]
     pub registries: Registries,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub proxy: Option<Proxy>,
+    /// CAs that the machine trusts besides the public ones.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub certificates: Option<Certificate>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub programs: Programs,
 }
 
 /// The sections without secrets, parsed from a text that `redact` has processed.

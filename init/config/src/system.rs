@@ -1,10 +1,11 @@
 //! Settings of the machines' operating system: the table `[system]` of a cluster's description.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::is_default;
 use crate::name::is_domain;
 
 /// A setting with its default value is not written, so that machines with an older version accept the config.
@@ -16,6 +17,49 @@ pub struct System {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(feature = "schema", schemars(example = BTreeMap::from([("10.0.0.5", ["nas", "nas.example"])])))]
     pub hosts: BTreeMap<IpAddr, Vec<HostName>>,
+    /// Settings of the kernel. They replace Slipway's defaults, and apply without a reboot.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(example = BTreeMap::from([("vm.max_map_count", 1_048_576)])))]
+    pub sysctls: BTreeMap<String, String>,
+    /// Modules that machines load before pods start. Parameters are `kernel-arguments`, such as `zram.num_devices=2`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(example = ["nvme_tcp", "dm_thin_pool"]))]
+    pub kernel_modules: Vec<String>,
+    /// A part of the signed image: `slipway build --cluster` adds them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(example = ["intel_iommu=on", "console=ttyS1,115200"]))]
+    pub kernel_arguments: Vec<String>,
+    /// `"qemu"` (libvirt, Proxmox, OpenStack) or `"vmware"`. A part of the image, like `kernel-arguments`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(example = ["qemu"]))]
+    pub guest_agents: BTreeSet<GuestAgent>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum GuestAgent {
+    Qemu,
+    Vmware,
+}
+
+impl GuestAgent {
+    /// The name of its component and of its service.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Qemu => "qemu-guest-agent",
+            Self::Vmware => "open-vm-tools",
+        }
+    }
+
+    #[must_use]
+    pub fn program(self) -> &'static str {
+        match self {
+            Self::Qemu => "/usr/sbin/qemu-ga",
+            Self::Vmware => "/usr/bin/vmtoolsd",
+        }
+    }
 }
 
 impl System {

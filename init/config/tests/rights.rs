@@ -33,7 +33,18 @@ fn names(units: &[Unit], is: impl Fn(&Unit) -> bool) -> Vec<&str> {
 
 #[test]
 fn services_that_run_as_root_are_listed_with_a_reason() {
-    let root = ["containerd", "disks", "image-seed", "install", "kubelet", "storage", "update"];
+    let root = [
+        "containerd",
+        "disks",
+        "image-seed",
+        "install",
+        "kernel-settings",
+        "kubelet",
+        "open-vm-tools",
+        "qemu-guest-agent",
+        "storage",
+        "update",
+    ];
     assert_eq!(names(&table().units, |unit| unit.user.is_none()), root);
     for (name, spec) in specs() {
         assert_eq!(spec.user.is_none(), spec.root_because.is_some(), "{name}");
@@ -61,7 +72,7 @@ fn only_containerd_and_the_kubelet_run_without_a_sandbox() {
     let calls = |calls| move |unit: &Unit| unit.sandbox.system_calls.contains(&calls);
     assert_eq!(names(units, calls(SystemCalls::Clock)), ["clock"]);
     assert_eq!(names(units, calls(SystemCalls::HostName)), ["host-name"]);
-    assert_eq!(names(units, calls(SystemCalls::Modules)), ["devices"]);
+    assert_eq!(names(units, calls(SystemCalls::Modules)), ["devices", "kernel-settings"]);
     assert_eq!(names(units, calls(SystemCalls::Mounts)), ["install", "storage"]);
 }
 

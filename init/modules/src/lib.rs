@@ -93,6 +93,13 @@ impl Modules {
         names.filter_map(|name| self.load_module(&index, &name, SOFT_DEPTH).err()).collect()
     }
 
+    /// Whether the kernel itself contains the module.
+    #[must_use]
+    pub fn is_built_in(&self, name: &str) -> bool {
+        let list = fs::read_to_string(self.directory.join("modules.builtin")).unwrap_or_default();
+        list.lines().any(|path| index::name(path) == index::name(name))
+    }
+
     /// Loads a module by its name or an alias such as `fs-ext4`.
     pub fn load(&self, wanted: &str) -> Result<(), ModuleError> {
         let index = index::parse(&self.dep);

@@ -1,5 +1,5 @@
 // Command http-echo is an HTTP server for tests in pods. It can also fetch a URL from
-// inside a pod: `http-echo get URL`.
+// inside a pod: `http-echo get URL`, or `http-echo time URL` for the latency.
 package main
 
 import (
@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -41,8 +42,10 @@ func main() {
 		if status >= 400 {
 			os.Exit(1)
 		}
+	case len(args) == 2 && args[0] == "time":
+		fmt.Printf("new connections %v, a kept one %v\n", latency(args[1], false), latency(args[1], true))
 	default:
-		fmt.Fprintln(os.Stderr, "usage: http-echo [get URL]")
+		fmt.Fprintln(os.Stderr, "usage: http-echo [get URL | time URL]")
 		os.Exit(2)
 	}
 }
@@ -106,6 +109,23 @@ func fetch(ctx context.Context, url string) (int, []byte, error) {
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, fetchLimit))
 	return response.StatusCode, body, err
+}
+
+// latency returns the median time of a request.
+func latency(url string, keep bool) time.Duration {
+	times := make([]time.Duration, 301)
+	for i := range times {
+		if !keep {
+			http.DefaultClient.CloseIdleConnections()
+		}
+		start := time.Now()
+		if _, _, err := fetch(context.Background(), url); err != nil {
+			log.Fatal(err)
+		}
+		times[i] = time.Since(start)
+	}
+	slices.Sort(times)
+	return times[len(times)/2].Round(10 * time.Microsecond)
 }
 
 // logged writes a log line per request.

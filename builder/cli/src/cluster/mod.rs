@@ -14,7 +14,7 @@ use fleet::changes::{Cluster, Surroundings};
 use fleet::cluster::create::{certificate_path, create, write_client};
 use fleet::cluster::node_api::{self, NodeApi};
 use fleet::cluster::plan::PlannedMachine;
-use fleet::cluster::{Plan, directory, manifests};
+use fleet::cluster::{Plan, directory, files};
 use jiff::Timestamp;
 use machine_config::MachineName;
 use serde_json::{Value, json};
@@ -135,7 +135,7 @@ fn new(args: New, context: &Context) -> Result<()> {
     let mut plan = Plan::parse(&text, &context.catalog()?)
         .map_err(|error| anyhow!("{}", error.in_file(&args.plan)))
         .context("checking the cluster's description")?;
-    manifests::read(args.plan.parent().unwrap_or(Path::new("")), &mut plan.manifests)?;
+    files::read(args.plan.parent().unwrap_or(Path::new("")), &mut plan)?;
     plan.hints().iter().for_each(|hint| context.progress.note(hint));
     if args.dry_run {
         return print_plan(&plan, context);

@@ -194,7 +194,10 @@ mod tests {
             route.method == Method::Post
                 && !matches!(
                     route.verb,
-                    node_api::Verb::Configure | node_api::Verb::WipeDisk | node_api::Verb::ResetMachine
+                    node_api::Verb::Configure
+                        | node_api::Verb::TryConfig
+                        | node_api::Verb::WipeDisk
+                        | node_api::Verb::ResetMachine
                 )
                 && !route.path.starts_with("/v1/etcd/")
                 && !route.path.starts_with("/v1/upgrade/")

@@ -1,9 +1,11 @@
-//! Writes a machine's config disk: an ext4 image with the signed config.
+//! Writes a machine's config disk: an ext4 image with the signed config, or a FAT image with it as user data.
 
-use std::io::Cursor;
+use std::io::{self, Cursor, Write as _};
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use fatfs::{FileSystem, FormatVolumeOptions, FsOptions};
+use image_format::user_data::Volume;
 use mkext4::sink::FileSink;
 use mkext4::{FsBuilder, Meta, Options, ROOT};
 
@@ -12,6 +14,9 @@ const LABEL: &str = "slipway-config";
 const FILE: &str = "machine.slipway";
 /// The minimum for ext4 with a journal. The file is sparse and takes 100 KiB.
 const SIZE: u64 = 16 << 20;
+
+/// Twice the largest config.
+const FAT_SIZE: usize = 2 * node_api::limits::CONFIG_BYTES_MAX;
 
 /// Writes an image with the signed config `envelope`.
 pub fn write(path: &Path, envelope: &[u8]) -> Result<()> {
@@ -34,6 +39,25 @@ fn build(path: &Path, envelope: &[u8]) -> Result<()> {
     }
     writer.finish()?;
     Ok(())
+}
+
+/// A NoCloud or ConfigDrive volume with the signed config `envelope`.
+pub fn with_user_data(kind: Volume, machine: &str, envelope: &[u8]) -> io::Result<Vec<u8>> {
+    let mut image = vec![0; FAT_SIZE];
+    let mut label = [b' '; 11];
+    label.as_mut_slice().write_all(kind.label.to_ascii_uppercase().as_bytes())?;
+    fatfs::format_volume(Cursor::new(&mut image), FormatVolumeOptions::new().volume_label(label))?;
+    let volume = FileSystem::new(Cursor::new(&mut image), FsOptions::new())?;
+    // Machines do not read it, but both formats require it.
+    let meta_data = serde_json::json!({ "instance-id": machine, "uuid": machine }).to_string();
+    for (path, bytes) in [(kind.user_data, envelope), (kind.meta_data, meta_data.as_bytes())] {
+        let mut names = path.split('/');
+        let file = names.next_back().unwrap_or(path);
+        let directory = names.try_fold(volume.root_dir(), |parent, name| parent.create_dir(name))?;
+        directory.create_file(file)?.write_all(bytes)?;
+    }
+    volume.unmount()?;
+    Ok(image)
 }
 
 #[cfg(test)]

@@ -39,6 +39,9 @@ pub fn create(
     for file in &plan.manifests {
         private_file::write(&directory.join(&file.path), file.text.as_bytes(), Readers::Owner)?;
     }
+    for (path, text) in &plan.files.texts {
+        private_file::write(&directory.join(path), text.as_bytes(), Readers::Owner)?;
+    }
     // Clusters are often created in a git checkout.
     private_file::write(&directory.join(".gitignore"), b"*\n", Readers::Everybody)?;
     directory::write_secrets(directory, &secrets)?;

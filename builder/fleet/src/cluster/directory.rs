@@ -11,7 +11,7 @@ use trust::envelope;
 use trust::signing::SigningKey;
 
 use super::private_file::{self, Readers};
-use super::{Plan, Secrets, format0, manifests};
+use super::{Plan, Secrets, files, format0};
 
 pub use super::format0::BACKUP;
 
@@ -22,7 +22,7 @@ pub fn read_plan(directory: &Path, catalog: &Catalog) -> Result<Plan> {
     let path = directory.join(PLAN);
     let text = read_description(&path).context("slipway cluster new writes this file")?;
     let mut plan = Plan::parse(&text, catalog).map_err(|error| anyhow!("{}", error.in_file(&path)))?;
-    manifests::read(directory, &mut plan.manifests)?;
+    files::read(directory, &mut plan)?;
     Ok(plan)
 }
 

@@ -5,6 +5,7 @@ use machine_config::machine::{
     BootstrapToken, Cluster, ControlPlaneConfig, EtcdConfig, Header, LbConfig, MachineConfig, Manifests,
     PartConfigs, SCHEMA, WorkerConfig,
 };
+use machine_config::programs::Programs;
 use machine_config::registry::Registries;
 use machine_config::{MachineName, Part};
 
@@ -51,6 +52,7 @@ pub fn configs(
     };
     let manifests = manifests::pack(&plan.manifests)?;
     let config = |machine: &PlannedMachine| -> Result<MachineConfig, IssueError> {
+        let is_client = machine.is_node() || machine.parts.contains(&Part::Etcd);
         let config = MachineConfig {
             schema: SCHEMA,
             install: machine.install,
@@ -72,6 +74,13 @@ pub fn configs(
             parts: part_configs(machine, plan, manifests.as_ref(), secrets, serial)?,
             disk: machine.disk.clone(),
             log: plan.log.clone(),
+            proxy: plan.proxy.clone().filter(|_| is_client),
+            certificates: plan.certificates.clone().filter(|_| machine.is_node()),
+            programs: match (machine.parts.contains(&Part::ControlPlane), machine.is_node()) {
+                (true, _) => plan.programs.clone(),
+                (false, true) => plan.programs.clone().of_workers(),
+                (false, false) => Programs::default(),
+            },
             registries: match machine.is_node() {
                 true => plan.registries.clone(),
                 false => Registries::default(),

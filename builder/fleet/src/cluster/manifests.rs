@@ -34,7 +34,7 @@ pub struct ManifestFile {
     /// Relative to the description's directory.
     pub path: PathBuf,
     pub text: String,
-    objects: Vec<Value>,
+    pub(super) objects: Vec<Value>,
 }
 
 impl ManifestFile {

@@ -159,8 +159,9 @@ fn named(value: &Value) -> Option<Table> {
 
 /// The text of a short value. Other sections have secrets.
 fn shown(path: &str, value: &Value) -> Option<String> {
-    let is_public =
-        ["network", "cluster", "disk", "install", "wipe"].iter().any(|section| path.starts_with(section));
+    let is_public = ["network", "system", "programs.flags", "cluster", "disk", "install", "wipe"]
+        .iter()
+        .any(|section| path.starts_with(section));
     is_public.then(|| value.to_string())
 }
 

@@ -74,6 +74,10 @@ pub(super) fn part(info: &ImageInfo, rest: &Manifest) -> Result<(Part, String)> 
             add(&format!("{HOME}/addons/{name}.json"), addon.image_file()?)?;
         }
     }
+    // Other arguments make another version, so a machine tries them like any upgrade and can go back.
+    if !info.role.kernel_arguments.is_empty() {
+        add(&format!("{HOME}/kernel-arguments"), info.role.kernel_arguments.join("\n"))?;
+    }
     let (passwd, group) = users(info.services);
     add("/etc/passwd", passwd)?;
     add("/etc/group", group)?;

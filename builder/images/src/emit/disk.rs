@@ -22,10 +22,32 @@ pub const QCOW2: &str = "disk.qcow2";
 const SECTOR_SIZE: u16 = 512;
 
 pub(super) fn write(files: &BootFiles, tools: &BootTools, directory: &Path) -> Result<()> {
+    convert(&["-O", "qcow2"], QCOW2, files, tools, directory)
+}
+
+/// Writes only `disk.FORMAT`. `options` are for qemu-img.
+pub(super) fn write_as(
+    format: &str,
+    options: &str,
+    files: &BootFiles,
+    tools: &BootTools,
+    directory: &Path,
+) -> Result<()> {
+    convert(&["-O", format, "-o", options], &format!("disk.{format}"), files, tools, directory)?;
+    fs::remove_file(directory.join(RAW)).context("removing the raw image")
+}
+
+fn convert(
+    options: &[&str],
+    name: &str,
+    files: &BootFiles,
+    tools: &BootTools,
+    directory: &Path,
+) -> Result<()> {
     let path = directory.join(RAW);
     write_raw(files, &path).with_context(|| format!("writing {}", path.display()))?;
-    let (from, to) = (format!("/out/{RAW}"), format!("/out/{QCOW2}"));
-    tools.run(&["qemu-img", "convert", "-f", "raw", "-O", "qcow2", &from, &to], &[], directory)?;
+    let (from, to) = (format!("/out/{RAW}"), format!("/out/{name}"));
+    tools.run(&[&["qemu-img", "convert", "-f", "raw"], options, &[&from, &to]].concat(), &[], directory)?;
     Ok(())
 }
 

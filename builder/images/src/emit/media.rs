@@ -18,6 +18,10 @@ use super::{disk, iso, pxe, update};
 pub enum Medium {
     /// Disk for UEFI and BIOS: disk.raw and disk.qcow2
     Disk,
+    /// The same disk for VMware and VirtualBox: disk.vmdk
+    Vmdk,
+    /// The same disk for Hyper-V: disk.vhdx
+    Vhdx,
     /// CD and USB stick for UEFI and BIOS: ROLE.iso
     Iso,
     /// Network boot with iPXE: pxe/
@@ -33,6 +37,16 @@ impl Medium {
     pub fn write(self, files: &BootFiles, tools: &BootTools, directory: &Path) -> Result<()> {
         match self {
             Self::Disk => disk::write(files, tools, directory),
+            // vSphere imports only this kind.
+            Self::Vmdk => disk::write_as(
+                "vmdk",
+                "subformat=streamOptimized,adapter_type=lsilogic",
+                files,
+                tools,
+                directory,
+            ),
+            // Microsoft recommends small blocks for Linux.
+            Self::Vhdx => disk::write_as("vhdx", "subformat=dynamic,block_size=1M", files, tools, directory),
             Self::Iso => iso::write(files, tools, directory),
             Self::Pxe => pxe::write(files, tools, directory),
             Self::Uki => copy(&files.uki, &directory.join(KERNEL)),

@@ -62,7 +62,8 @@ pub fn role(store: &Store, rootfs: &Rootfs, sbom: String, progress: &dyn Fn(&str
     };
     let sizes = Sizes::measure(&role.name, tree, BufReader::new(slot_file), measured)?;
     sizes.check()?;
-    let index = describe(&role.name, version, &slot);
+    let mut index = describe(&role.name, version, &slot);
+    index.cmdline.extend(role.kernel_arguments.iter().map(|argument| format!(" {argument}")));
     let files = vec![
         (SlotImage::FILE, Output::Stored(image.path)),
         (Initramfs::FILE, Output::Stored(initramfs.path)),

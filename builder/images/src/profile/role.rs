@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use machine_config::Part;
+use machine_config::system::System;
 use serde::Deserialize;
 
 use super::{ComponentName, ProfileError, parse};
@@ -20,6 +21,9 @@ const SHIPPED: [(&str, &str); 7] = [
     ("stacked", include_str!("../../../../profiles/roles/stacked.toml")),
     ("worker", include_str!("../../../../profiles/roles/worker.toml")),
 ];
+
+/// A guest agent with its libraries.
+const GUEST_AGENT_MIB: u64 = 8;
 
 pub type Roles = BTreeMap<String, Role>;
 
@@ -45,6 +49,8 @@ pub struct Role {
     pub images: Vec<ComponentName>,
     /// Maximum size of the slot image in MiB.
     pub budget_mib: u64,
+    /// From the description of a cluster.
+    pub kernel_arguments: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -62,6 +68,19 @@ struct RawRole {
     #[serde(default)]
     images: Vec<ComponentName>,
     budget_mib: Option<u64>,
+}
+
+impl Role {
+    /// Adds the settings of a cluster that are a part of its images.
+    pub fn add_system(&mut self, system: &System) -> anyhow::Result<()> {
+        self.kernel_arguments.clone_from(&system.kernel_arguments);
+        for agent in &system.guest_agents {
+            add(&mut self.components, &[agent.name().parse()?]);
+            add(&mut self.services, &[agent.name().to_owned()]);
+            self.budget_mib += GUEST_AGENT_MIB;
+        }
+        Ok(())
+    }
 }
 
 impl RoleFile {
@@ -99,6 +118,7 @@ pub(super) fn resolve(files: &BTreeMap<String, RoleFile>) -> Result<Roles, Profi
             services: Vec::new(),
             images: Vec::new(),
             budget_mib,
+            kernel_arguments: Vec::new(),
         };
         gather(file, files, &mut Vec::new(), &mut role)?;
         if role.parts.contains(&Part::Lb) && role.parts.contains(&Part::ControlPlane) {

@@ -21,7 +21,7 @@ use crate::network::record::Record;
 use crate::restart::{Changed, restart};
 
 /// Agents that make the settings of a trial.
-const TRIAL_READERS: [&str; 1] = ["network"];
+const TRIAL_READERS: [&str; 2] = ["kernel-settings", "network"];
 /// Services that look up the interface of an address and its MTU only when they start.
 const INTERFACE_USERS: [&str; 3] = ["flannel", "keepalived", "virtual-address"];
 

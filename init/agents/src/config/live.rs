@@ -30,6 +30,12 @@ pub(super) fn on_trial(running: &MachineConfig, next: &MachineConfig) -> Option<
     let mut tried = running.clone();
     tried.network = Network { addressing, link, routes, extra, ..tried.network };
     tried.header.mac.clone_from(&next.header.mac);
+    let is_of_network = |name: &str| name.starts_with("net.");
+    tried.system.sysctls.retain(|name, _| !is_of_network(name));
+    tried
+        .system
+        .sysctls
+        .extend(next.system.sysctls.clone().into_iter().filter(|(name, _)| is_of_network(name)));
     (tried != *running && address == running.network.address).then_some(tried)
 }
 

@@ -4,11 +4,13 @@
 
 mod choice;
 mod configs;
+mod iso9660;
 mod live;
 mod observe;
 mod offer;
 mod task;
 mod trial;
+mod user_data;
 
 use std::fmt;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Reads configs, keys and the machine's identity for `choice`. Every read has a size limit.
 //!
-//! Config disks are not mounted: their file systems are read by a library without unsafe code.
+//! Config disks are not mounted: their file systems are read without unsafe code.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,8 +12,8 @@ use machine_config::admission::Binding;
 use node_api::limits::CONFIG_BYTES_MAX;
 use trust::envelope::PublicKey;
 
-use super::ConfigAgentError;
 use super::choice::{Candidate, Source};
+use super::{ConfigAgentError, user_data};
 use node_common::files::{self, FileError};
 use node_common::{disks, paths};
 
@@ -84,10 +84,8 @@ pub(super) fn on_disks(class: &Path, dev: &Path) -> Vec<Candidate> {
 
 fn on_disk(device: &Path) -> Option<Candidate> {
     let file = File::open(device).ok()?;
-    if !is_labelled(&file) {
-        return None;
-    }
-    Some(Candidate { source: Source::Disk(device.display().to_string()), bytes: read_envelope(file) })
+    let bytes = if is_labelled(&file) { read_envelope(file) } else { user_data::read(&file, ENVELOPE_MAX)? };
+    Some(Candidate { source: Source::Disk(device.display().to_string()), bytes })
 }
 
 /// Checks the magic number and the volume name in the ext4 superblock.

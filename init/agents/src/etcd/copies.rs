@@ -4,9 +4,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use machine_config::snapshot_store::SnapshotStore;
-
-use super::s3::{self, UploadError};
+use super::s3::{self, Destination, UploadError};
 use super::snapshots;
 use node_common::files::{self, FileError};
 use node_common::paths;
@@ -32,7 +30,7 @@ pub(super) enum CopyError {
 /// The last copy, if it failed.
 #[derive(Debug)]
 struct Failure {
-    store: SnapshotStore,
+    store: Destination,
     problem: String,
     at: Instant,
     pause: Duration,
@@ -45,7 +43,7 @@ pub(super) struct Copies {
 
 impl Copies {
     /// Copies the latest snapshot if that is due. Returns why the last copy failed.
-    pub(super) fn advance(&mut self, store: Option<SnapshotStore>) -> Option<&str> {
+    pub(super) fn advance(&mut self, store: Option<Destination>) -> Option<&str> {
         let Some(store) = store else {
             self.failure = None;
             return None;
@@ -59,7 +57,7 @@ impl Copies {
 }
 
 /// The pause after another failure, or none while the present one lasts.
-fn next_pause(last: Option<&Failure>, store: &SnapshotStore, now: Instant) -> Option<Duration> {
+fn next_pause(last: Option<&Failure>, store: &Destination, now: Instant) -> Option<Duration> {
     match last.filter(|last| last.store == *store) {
         None => Some(PAUSE),
         Some(last) if now.duration_since(last.at) < last.pause => None,
@@ -68,7 +66,7 @@ fn next_pause(last: Option<&Failure>, store: &SnapshotStore, now: Instant) -> Op
 }
 
 /// Reads the store of the machine config.
-pub(super) fn store() -> Result<Option<SnapshotStore>, CopyError> {
+pub(super) fn store() -> Result<Option<Destination>, CopyError> {
     let bytes = files::read(Path::new(paths::ETCD_SNAPSHOT_STORE), STORE_MAX)?;
     serde_json::from_slice(&bytes).map_err(CopyError::Store)
 }
@@ -78,7 +76,7 @@ pub(super) fn last() -> Option<String> {
     files::read_text(&snapshots::path(LAST), NAME_LENGTH_MAX).ok()
 }
 
-fn copy(store: &SnapshotStore) -> Result<(), CopyError> {
+fn copy(store: &Destination) -> Result<(), CopyError> {
     let latest = snapshots::list().into_iter().next().map(|snapshot| snapshot.name);
     let Some(name) = latest.filter(|latest| last().as_ref() != Some(latest)) else { return Ok(()) };
     let path = snapshots::path(&name);
@@ -86,7 +84,7 @@ fn copy(store: &SnapshotStore) -> Result<(), CopyError> {
     // Some programs have problems with colons in file names.
     let object = format!("{}.db", name.replace(':', "-"));
     if let Err(source) = s3::upload(store, &object, &file) {
-        return Err(CopyError::Upload { name, url: store.url.as_str().to_owned(), source });
+        return Err(CopyError::Upload { name, url: store.store.url.as_str().to_owned(), source });
     }
     tracing::info!(name, "snapshot copied");
     files::replace(&snapshots::path(LAST), name.as_bytes(), 0o644)?;
@@ -97,9 +95,9 @@ fn copy(store: &SnapshotStore) -> Result<(), CopyError> {
 mod tests {
     use super::*;
 
-    fn store(key: &str) -> SnapshotStore {
+    fn store(key: &str) -> Destination {
         let text = format!("url = \"https://s3.example/b\"\naccess-key = \"a\"\nsecret-key = {key:?}");
-        toml::from_str(&text).unwrap()
+        Destination { store: toml::from_str(&text).unwrap(), proxy: None }
     }
 
     #[test]

@@ -19,5 +19,6 @@ mod start;
 mod status;
 mod task;
 
+pub(crate) use s3::Destination;
 pub use start::start;
 pub use task::{EtcdAgentError, run};

@@ -8,9 +8,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use image_format::Digest;
 use jiff::Timestamp;
+use machine_config::proxy::Proxy;
 use machine_config::snapshot_store::SnapshotStore;
 use md5::{Digest as _, Md5};
 use ring::hmac;
+use serde::{Deserialize, Serialize};
 use ureq::Agent;
 use ureq::http::{StatusCode, Uri};
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
@@ -35,12 +37,24 @@ pub(super) enum UploadError {
     Refused { status: StatusCode, why: String },
 }
 
-pub(super) fn upload(store: &SnapshotStore, name: &str, mut file: &File) -> Result<(), UploadError> {
+/// A store, and the way there.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Destination {
+    pub store: SnapshotStore,
+    pub proxy: Option<Proxy>,
+}
+
+pub(super) fn upload(
+    Destination { store, proxy }: &Destination,
+    name: &str,
+    mut file: &File,
+) -> Result<(), UploadError> {
     let checksum = checksum(file)?;
     file.rewind()?;
     let tls = TlsConfig::builder().root_certs(authorities(store)?).build();
     let agent: Agent = Agent::config_builder()
         .tls_config(tls)
+        .proxy(proxy.as_ref().map(|proxy| ureq::Proxy::new(&proxy.secret_url())).transpose()?)
         .timeout_global(Some(DEADLINE))
         .timeout_connect(Some(CONNECT_TIMEOUT))
         .timeout_per_write(Some(STALLED_WITHIN))

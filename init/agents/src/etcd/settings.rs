@@ -8,7 +8,7 @@ use serde::Deserialize;
 use node_common::files;
 use node_common::paths;
 
-const CONFIG_MAX: u64 = 256 * 1024;
+const CONFIG_MAX: u64 = node_api::limits::CONFIG_BYTES_MAX as u64;
 
 /// [`machine_config::machine::EtcdConfig`] describes them.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

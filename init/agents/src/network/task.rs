@@ -111,7 +111,9 @@ impl Agent {
         let mut settled = Instant::now();
         loop {
             let nics = observe::nics(Path::new(NET_CLASS));
-            let found = self.networks.cards(0, &nics, hints).and_then(|own| candidates(&own, hints));
+            let own =
+                if self.config.network.is_plain() { Ok(nics) } else { self.networks.cards(0, &nics, hints) };
+            let found = own.and_then(|own| candidates(&own, hints));
             if let Ok(found) = &found {
                 // A NIC has no carrier before it is up.
                 for nic in found {

@@ -1,6 +1,6 @@
 //! Finds the services that a new machine config changes. Pure.
 //!
-//! A service uses the files in its arguments, and the files that these name.
+//! A service uses the files in its arguments and environment, and the files that these name.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -32,10 +32,9 @@ fn change(unit: &Unit, files: &[File], changed: &BTreeSet<PathBuf>) -> Option<Ch
 }
 
 fn used_files<'a>(unit: &Unit, overlay: &Path, files: &'a [File]) -> BTreeSet<&'a Path> {
-    let arguments = files.iter().find(|file| file.path == overlay);
-    let arguments =
-        arguments.and_then(|file| Overlay::decode(&file.bytes).ok()).unwrap_or_default().arguments;
-    let mut texts = vec![unit.exec.join("\n"), arguments.join("\n")];
+    let overlay = files.iter().find(|file| file.path == overlay);
+    let overlay = overlay.and_then(|file| Overlay::decode(&file.bytes).ok()).unwrap_or_default();
+    let mut texts = vec![unit.exec.join("\n"), overlay.arguments.join("\n"), overlay.environment.join("\n")];
     let mut used = BTreeSet::new();
     while let Some(text) = texts.pop() {
         for file in files {

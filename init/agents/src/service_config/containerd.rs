@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use machine_config::MachineConfig;
 use machine_config::registry::{Credentials, HttpUrl, Registries, Registry, RegistryHost};
 
 use super::node::CNI_DIRECTORY;
+use super::overrides::merged;
 use super::{Readers, Rendered};
 
 /// The builder makes the pause image under this name.
@@ -58,7 +60,8 @@ use_internal_loopback = true
 config_path = "{directory}/certs.d"
 "#;
 
-pub(super) fn render(registries: &Registries, out: &mut Rendered) {
+pub(super) fn render(machine: &MachineConfig, out: &mut Rendered) {
+    let registries = &machine.registries;
     let mut config = CONFIG
         .replace("{pause}", PAUSE_IMAGE)
         .replace("{cni}", CNI_DIRECTORY)
@@ -71,6 +74,13 @@ pub(super) fn render(registries: &Registries, out: &mut Rendered) {
         out.text(format!("{directory}/hosts.toml"), hosts(registry, registries));
     }
     config.push_str(&credentials(registries));
+    // Both parts are TOML, so neither conversion fails.
+    if let Ok(own) = toml::from_str(&config)
+        && machine.programs.config.contains_key("containerd")
+    {
+        config = toml::to_string(&merged(machine, "containerd", own)).unwrap_or(config);
+    }
+    out.program(machine, "containerd", &[]);
     // Credentials of registries are in it.
     out.file(format!("{DIRECTORY}/config.toml"), Readers::Root, config.into_bytes());
 }
@@ -144,7 +154,12 @@ mod tests {
             registry: Registries,
         }
         let mut out = Rendered::default();
-        render(&toml::from_str::<Plan>(registries).unwrap().registry, &mut out);
+        let registries = toml::from_str::<Plan>(registries).unwrap().registry;
+        render(
+            &MachineConfig { registries, ..crate::fixture::config(machine_config::Part::Worker) },
+            &mut out,
+        );
+        out.files.retain(|file| file.path.starts_with(DIRECTORY));
         let file = |file: super::super::File| {
             let text = String::from_utf8(file.bytes).unwrap();
             assert!(file.path.extension().unwrap() == "crt" || text.parse::<toml::Table>().is_ok(), "{text}");

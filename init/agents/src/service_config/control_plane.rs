@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use machine_config::encryption::{EncryptionKey, EncryptionKeys};
-use machine_config::kubernetes::{PodSecurity, node_pod_prefix};
+use machine_config::kubernetes::node_pod_prefix;
 use machine_config::machine::ControlPlaneConfig;
+use machine_config::oidc::Oidc;
 use machine_config::pem::Authority;
+use machine_config::programs::{AUDIT_POLICY, POD_SECURITY};
 use machine_config::service::Group;
 use machine_config::{MachineConfig, Part};
 use serde_json::{Value, json};
@@ -14,6 +16,7 @@ use trust::pki::{Leaf, Usage};
 
 use super::etcd::{HTTP_PORT, READY_PATH};
 use super::kubeconfig::{Credentials, kubeconfig};
+use super::overrides::merged;
 use super::{
     ADMIN_LIFETIME, CertificateSpec, Issuer, ORDINARY_LIFETIME, Rendered, etcd_proxy, etcd_urls, kubernetes,
     metrics_address, pki, tls_min_version, virtual_address,
@@ -46,9 +49,9 @@ pub(super) fn render(config: &MachineConfig, plane: &ControlPlaneConfig, out: &m
     virtual_address::render(config, "virtual-address", Part::ControlPlane, &probe, out);
 
     out.secret(Group::ApiserverKeys, kubernetes("encryption.json"), encryption(&plane.encryption_key));
-    out.json(kubernetes("audit-policy.json"), &audit_policy());
-    out.json(kubernetes("authentication.json"), &authentication());
-    out.json(kubernetes("admission.json"), &admission(config.cluster.kubernetes.pod_security));
+    out.json(kubernetes("audit-policy.json"), &audit_policy(config));
+    out.json(kubernetes("authentication.json"), &authentication(config.cluster.kubernetes.oidc.as_ref()));
+    out.json(kubernetes("admission.json"), &admission(config));
     for name in ["controller-manager", "scheduler"] {
         let credentials = Credentials::Certificate {
             certificate: pki(&format!("{name}.crt")),
@@ -57,12 +60,12 @@ pub(super) fn render(config: &MachineConfig, plane: &ControlPlaneConfig, out: &m
         let conf = kubeconfig(LOCAL_API, &pki("kubernetes-ca.crt"), &credentials);
         out.json(kubernetes(&format!("{name}.conf")), &conf);
     }
-    out.json(kubernetes("scheduler.json"), &scheduler(config));
+    out.json(kubernetes("scheduler.json"), &merged(config, "kube-scheduler", scheduler(config)));
 
     out.args("wait-etcd", &wait_etcd(config));
-    out.args("kube-apiserver", &apiserver(config));
-    out.args("kube-controller-manager", &controller_manager(config));
-    out.args("kube-scheduler", &scheduler_flags(config));
+    out.program(config, "kube-apiserver", &apiserver(config));
+    out.program(config, "kube-controller-manager", &controller_manager(config));
+    out.program(config, "kube-scheduler", &scheduler_flags(config));
 }
 
 /// Leader election and spreading clients need a second control plane.
@@ -315,7 +318,10 @@ pub(crate) fn encryption(keys: &EncryptionKeys) -> String {
 }
 
 /// Metadata only: request bodies contain Secrets.
-fn audit_policy() -> Value {
+fn audit_policy(config: &MachineConfig) -> Value {
+    if let Some(own) = config.programs.config.get(AUDIT_POLICY) {
+        return json!(own);
+    }
     json!({
         "apiVersion": "audit.k8s.io/v1",
         "kind": "Policy",
@@ -329,10 +335,25 @@ fn audit_policy() -> Value {
 }
 
 /// Anonymous requests may only read health, for load balancers.
-fn authentication() -> Value {
+fn authentication(oidc: Option<&Oidc>) -> Value {
+    let jwt = oidc.map(|oidc| {
+        json!({
+            "issuer": { "url": oidc.issuer, "audiences": [oidc.client_id] },
+            "claimMappings": {
+                "username": { "claim": oidc.username_claim, "prefix": oidc.prefix },
+                "groups": { "claim": oidc.groups_claim, "prefix": oidc.prefix },
+            },
+            // Without a prefix, the login server could name a node or the group system:masters.
+            "userValidationRules": [{
+                "expression": "!user.username.startsWith('system:') && user.groups.all(g, !g.startsWith('system:'))",
+                "message": "names that begin with system: belong to Kubernetes",
+            }],
+        })
+    });
     json!({
         "apiVersion": "apiserver.config.k8s.io/v1",
         "kind": "AuthenticationConfiguration",
+        "jwt": jwt.as_slice(),
         "anonymous": {
             "enabled": true,
             "conditions": [{ "path": "/livez" }, { "path": "/readyz" }, { "path": "/healthz" }],
@@ -342,22 +363,28 @@ fn authentication() -> Value {
 
 /// Enforces a Pod Security Standard in namespaces without a level of their own. `kubectl apply` warns of a Deployment
 /// whose pods will be refused, and of no other.
-fn admission(level: PodSecurity) -> Value {
+fn admission(config: &MachineConfig) -> Value {
+    let level = config.cluster.kubernetes.pod_security;
+    let own = json!({
+        "apiVersion": "pod-security.admission.config.k8s.io/v1",
+        "kind": "PodSecurityConfiguration",
+        "defaults": {
+            "enforce": level, "enforce-version": "latest",
+            "audit": "restricted", "audit-version": "latest",
+            "warn": level, "warn-version": "latest",
+        },
+        "exemptions": { "usernames": [], "runtimeClasses": [], "namespaces": [] },
+    });
+    let mut settings = merged(config, POD_SECURITY, own);
+    // Add-ons and network plugins need their hosts.
+    if let Some(Value::Array(exempt)) = settings.pointer_mut("/exemptions/namespaces")
+        && exempt.iter().all(|name| name != "kube-system")
+    {
+        exempt.push("kube-system".into());
+    }
     json!({
         "apiVersion": "apiserver.config.k8s.io/v1",
         "kind": "AdmissionConfiguration",
-        "plugins": [{
-            "name": "PodSecurity",
-            "configuration": {
-                "apiVersion": "pod-security.admission.config.k8s.io/v1",
-                "kind": "PodSecurityConfiguration",
-                "defaults": {
-                    "enforce": level, "enforce-version": "latest",
-                    "audit": "restricted", "audit-version": "latest",
-                    "warn": level, "warn-version": "latest",
-                },
-                "exemptions": { "usernames": [], "runtimeClasses": [], "namespaces": ["kube-system"] },
-            },
-        }],
+        "plugins": [{ "name": "PodSecurity", "configuration": settings }],
     })
 }

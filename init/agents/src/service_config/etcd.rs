@@ -12,6 +12,7 @@ use serde_json::json;
 use trust::pki::{Leaf, Usage};
 
 use super::{CertificateSpec, Issuer, ORDINARY_LIFETIME, Rendered, pki};
+use crate::etcd::Destination;
 use node_common::paths;
 
 /// The HTTP gateway.
@@ -28,8 +29,12 @@ pub(super) fn render(config: &MachineConfig, etcd: &EtcdConfig, out: &mut Render
     out.text(pki("etcd-clients-ca.crt"), etcd.client_ca.and(etcd.ca.trusted()).as_pem());
     out.certificates.extend(certificates(config));
     out.args("etcd", &flags(config, etcd));
+    let store = etcd.snapshot_store.clone().map(|store| Destination {
+        proxy: config.proxy.as_ref().filter(|proxy| !proxy.is_bypassed_for(&store.url)).cloned(),
+        store,
+    });
     // The agent reads it before each copy, so that a change restarts no service.
-    out.secret_json(Group::EtcdKeys, paths::ETCD_SNAPSHOT_STORE, &json!(etcd.snapshot_store));
+    out.secret_json(Group::EtcdKeys, paths::ETCD_SNAPSHOT_STORE, &json!(store));
 }
 
 fn certificates(config: &MachineConfig) -> [CertificateSpec; 2] {

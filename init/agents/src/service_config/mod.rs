@@ -16,6 +16,7 @@ mod kubeconfig;
 mod kubelet_state;
 mod lb;
 mod node;
+mod overrides;
 mod reserved;
 mod virtual_address;
 
@@ -162,7 +163,9 @@ impl Rendered {
     fn overlay(&mut self, service: &str, overlay: &Overlay) {
         // Encoding a list of strings cannot fail.
         let bytes = overlay.encode().unwrap_or_default();
-        self.file(Path::new(paths::OVERLAYS).join(service), Readers::All, bytes);
+        // The environment may have the password of a proxy.
+        let readers = if overlay.environment.is_empty() { Readers::All } else { Readers::Root };
+        self.file(Path::new(paths::OVERLAYS).join(service), readers, bytes);
     }
 
     fn file(&mut self, path: impl AsRef<Path>, readers: Readers, bytes: Vec<u8>) {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ipnet::Ipv4Net;
 use machine_config::MachineConfig;
-use machine_config::kubernetes::{Included, NetworkPlugin, SysctlPattern, node_pod_prefix};
+use machine_config::kubernetes::{Included, NetworkPlugin, SysctlPattern, pod_addresses};
 use machine_config::link::Traffic;
 use machine_config::machine::BootstrapToken;
 use machine_config::pem::Certificate;
@@ -12,6 +12,7 @@ use machine_config::service::Group;
 use serde_json::{Value, json};
 
 use super::kubeconfig::{Credentials, kubeconfig};
+use super::overrides::merged;
 use super::reserved::reserved;
 use super::{
     KubeletState, NodeIdentity, Rendered, certificate_directory, containerd, kubernetes, metrics_address,
@@ -65,9 +66,9 @@ pub(super) fn render(config: &MachineConfig, node: &Node<'_>, state: KubeletStat
     let identity = state.identity;
     let ca = pki("kubernetes-ca.crt");
     out.text(&ca, node.kubernetes_ca.as_pem());
-    containerd::render(&config.registries, out);
-    out.json(kubernetes("kubelet.json"), &kubelet(config, node));
-    out.json(kubernetes("kube-proxy.json"), &kube_proxy(config));
+    containerd::render(config, out);
+    out.json(kubernetes("kubelet.json"), &merged(config, "kubelet", kubelet(config, node)));
+    out.json(kubernetes("kube-proxy.json"), &merged(config, "kube-proxy", kube_proxy(config)));
     out.json(kubernetes("flannel.json"), &flannel(config));
     let with_pair = |path: &str| {
         let credentials = Credentials::Certificate { certificate: path.to_owned(), key: path.to_owned() };
@@ -89,9 +90,11 @@ pub(super) fn render(config: &MachineConfig, node: &Node<'_>, state: KubeletStat
 
     out.args("wait-turn", &wait_turn(node));
     out.args("wait-api", &wait_api(node, identity));
-    out.args("kubelet", &kubelet_flags(config, &directory));
+    out.program(config, "kubelet", &kubelet_flags(config, &directory));
     match config.cluster.kubernetes.kube_proxy {
-        Included(true) => out.args("kube-proxy", &[format!("--config={}", kubernetes("kube-proxy.json"))]),
+        Included(true) => {
+            out.program(config, "kube-proxy", &[format!("--config={}", kubernetes("kube-proxy.json"))])
+        }
         Included(false) => out.off("kube-proxy"),
     }
     match config.cluster.kubernetes.network_plugin {
@@ -204,11 +207,8 @@ fn kubelet(config: &MachineConfig, node: &Node<'_>) -> Value {
     })
 }
 
-/// As many as the node has addresses, without those of the network, the bridge and broadcasts.
 fn max_pods(pods: Ipv4Net) -> u32 {
-    let addresses =
-        1_u32.checked_shl(u32::from(32_u8.saturating_sub(node_pod_prefix(pods)))).unwrap_or(u32::MAX);
-    addresses.saturating_sub(3).min(MAX_PODS)
+    pod_addresses(pods).min(MAX_PODS)
 }
 
 fn sysctls(config: &MachineConfig) -> Vec<&str> {

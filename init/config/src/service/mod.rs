@@ -22,4 +22,4 @@ pub use spec::{
 pub use table::{Ready, Table, TableError, Unit, UnitId};
 
 /// Agents that read the machine config when they start, so every new config restarts them.
-pub const CONFIG_READERS: [&str; 4] = ["cluster", "firewall", "network", "pki"];
+pub const CONFIG_READERS: [&str; 5] = ["cluster", "firewall", "kernel-settings", "network", "pki"];

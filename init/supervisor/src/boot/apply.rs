@@ -11,7 +11,7 @@ use machine_config::service::{Group, Table};
 use node_sys::{mount, power, process};
 
 use super::plan::{DIRECTORIES, LINKS, MOUNT_POINTS, MOUNTS, Mount, Need, SYSCTLS, conntrack_max};
-use node_common::{cgroup, console, directories};
+use node_common::{cgroup, console, directories, paths};
 
 pub(crate) const CONSOLE: &str = "/dev/console";
 
@@ -63,6 +63,9 @@ pub fn sysctls() -> Vec<String> {
     let connections = conntrack_max(available_parallelism().map_or(1, NonZero::get)).to_string();
     let conntrack = ("net/netfilter/nf_conntrack_max", connections.as_str(), Need::Optional);
     for (path, value, need) in SYSCTLS.into_iter().chain([conntrack]) {
+        if Path::new(paths::OWN_SYSCTLS).join(path.replace('/', ".")).exists() {
+            continue;
+        }
         let done = fs::write(Path::new("/proc/sys").join(path), value);
         if done.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem) {
             problems.push("the kernel's settings are read-only and stay as they are".to_owned());

@@ -37,12 +37,16 @@ pub(super) fn choose(
 }
 
 /// `slipway cluster new` copies the files into the cluster's directory, with the same paths.
+pub(super) fn check_place(at: &str, path: &Path, errors: &mut Diagnostics<'_>) {
+    if !path.components().all(|part| matches!(part, Component::Normal(_))) {
+        errors.add(at, format!("{} is outside the description's directory", path.display()));
+    }
+}
+
 pub(super) fn check_manifests(paths: &[PathBuf], errors: &mut Diagnostics<'_>) {
     for (n, path) in paths.iter().enumerate() {
         let at = format!("manifests.{n}");
-        if !path.components().all(|part| matches!(part, Component::Normal(_))) {
-            errors.add(&at, format!("{} is outside the description's directory", path.display()));
-        }
+        check_place(&at, path, errors);
         if !has_objects(path) {
             errors.add(&at, format!("{} is not a .yaml, .yml or .json file", path.display()));
         }

@@ -135,10 +135,7 @@ pub(super) fn certificates(plan: &Description, errors: &mut Diagnostics<'_>) {
     let store =
         store.map(|store| (store.ca.as_ref(), "etcd.snapshot-store.ca".to_owned(), "the snapshot store"));
     for (ca, path, server) in registries.chain(log).chain(store) {
-        let Some(pem) = ca.map(Certificate::as_pem) else { continue };
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-        let is_good = |der: &CertificateDer<'_>| CertInfo::from_der(der).is_ok();
-        if !found.is_ok_and(|found| !found.is_empty() && found.iter().all(is_good)) {
+        if ca.is_some_and(|ca| !is_whole(ca)) {
             let message = format!(
                 "the CA of {server} is damaged or cut off: copy all lines from -----BEGIN CERTIFICATE----- to -----END \
                  CERTIFICATE-----"
@@ -146,6 +143,11 @@ pub(super) fn certificates(plan: &Description, errors: &mut Diagnostics<'_>) {
             errors.add(&path, message);
         }
     }
+}
+
+pub(crate) fn is_whole(certificates: &Certificate) -> bool {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificates.as_pem().as_bytes()).collect();
+    found.is_ok_and(|found| !found.is_empty() && found.iter().all(|der| CertInfo::from_der(der).is_ok()))
 }
 
 pub(super) fn roles(plan: &Description, errors: &mut Diagnostics<'_>) {

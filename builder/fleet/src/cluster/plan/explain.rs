@@ -4,11 +4,13 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use machine_config::kubernetes::Kubernetes;
 use machine_config::machine::Log;
+use machine_config::system::System;
 use serde::de::DeserializeOwned;
 use toml::de::Error;
 
 use super::format::Description;
 use super::{Etcd, Lifetimes, Network, PlannedMachine};
+use crate::cluster::files::Files;
 
 /// For an error in the syntax.
 pub(super) fn explain_syntax(text: &str, error: &Error) -> String {
@@ -78,6 +80,8 @@ fn home(key: &str) -> Option<&'static str> {
         (knows::<Etcd>(key), "in [etcd]"),
         (knows::<Kubernetes>(key), "in [kubernetes]"),
         (knows::<Lifetimes>(key), "in [lifetimes]"),
+        (knows::<System>(key), "in [system]"),
+        (knows::<Files>(key), "in [files]"),
         (knows::<Log>(key), "in [log]"),
     ];
     sections.into_iter().find_map(|(has_key, section)| has_key.then_some(section))

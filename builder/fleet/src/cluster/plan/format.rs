@@ -11,6 +11,7 @@ use machine_config::link::{Bond, CardSelector, Route, Traffic};
 use machine_config::mac::Mac;
 use machine_config::machine::{DiskSelector, Log, snapshot_every};
 use machine_config::node_label::Taint;
+use machine_config::proxy::Proxy;
 use machine_config::registry::Registries;
 use machine_config::snapshot_store::SnapshotStore;
 use machine_config::system::System;
@@ -20,6 +21,9 @@ use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
+
+use super::programs::{Config, Flags};
+use crate::cluster::files::Files;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -37,12 +41,23 @@ pub(super) struct Description {
     #[serde(rename = "machine", default)]
     #[schemars(!default)]
     pub(super) machines: Vec<PlannedMachine>,
-    /// Settings of the machines' operating system.
+    /// Settings of the machines' operating system. [settings.md](settings.md#kernel) explains them.
     #[serde(default)]
     pub(super) system: System,
     /// [workloads.md](workloads.md) explains Pod Security and sysctls.
     #[serde(default)]
     pub(super) kubernetes: Kubernetes,
+    /// More flags of programs, without dashes. [settings.md](settings.md#flags-and-config-fields) explains them.
+    #[serde(default)]
+    pub(super) flags: Flags,
+    /// Fields for the config files of programs.
+    #[serde(default)]
+    pub(super) config: Config,
+    /// Files in the directory of this file. [settings.md](settings.md#files) explains them.
+    #[serde(default)]
+    pub(super) files: Files,
+    /// An HTTP proxy for registries, the login server and the snapshot store.
+    pub(super) proxy: Option<Proxy>,
     /// Software in the cluster: `true`, or a table with settings.
     #[serde(default)]
     #[schemars(skip)]

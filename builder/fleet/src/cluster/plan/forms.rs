@@ -86,6 +86,11 @@ fn expand(document: &mut DeTable<'_>) {
     if let Some(endpoint) = document.get_mut("endpoint") {
         table("host", endpoint);
     }
+    if let Some(DeValue::Table(system)) = document.get_mut("system").map(Spanned::get_mut)
+        && let Some(DeValue::Table(sysctls)) = system.get_mut("sysctls").map(Spanned::get_mut)
+    {
+        flatten("", std::mem::take(sysctls), sysctls);
+    }
     let Some(DeValue::Array(machines)) = document.get_mut("machine").map(Spanned::get_mut) else { return };
     for machine in machines.iter_mut() {
         let DeValue::Table(machine) = machine.get_mut() else { continue };
@@ -144,6 +149,22 @@ fn make_list(value: &mut Spanned<DeValue<'_>>) {
     let mut list = DeArray::new();
     list.push(value.clone());
     *value.get_mut() = DeValue::Array(list);
+}
+
+/// TOML reads the line `vm.swappiness = 1` of a sysctl.conf as a table in a table, with a number.
+fn flatten<'i>(prefix: &str, nested: DeTable<'i>, flat: &mut DeTable<'i>) {
+    for (key, value) in nested {
+        let (name, at) = (format!("{prefix}{}", key.get_ref()), value.span());
+        let value = match value.into_inner() {
+            DeValue::Table(inner) => {
+                flatten(&format!("{name}."), inner, flat);
+                continue;
+            }
+            DeValue::Integer(number) => DeValue::String(number.to_string().into()),
+            other => other,
+        };
+        flat.insert(Spanned::new(key.span(), name.into()), Spanned::new(at, value));
+    }
 }
 
 #[cfg(test)]

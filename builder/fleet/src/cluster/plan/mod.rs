@@ -8,23 +8,30 @@ mod disk;
 mod explain;
 mod format;
 mod forms;
+mod programs;
 #[cfg(test)]
 mod reference;
 mod service_addresses;
 mod site;
 mod site_checks;
+mod system;
 
 use std::collections::BTreeMap;
 
 use machine_config::kubernetes::Kubernetes;
 use machine_config::machine::{Endpoint, Log};
+use machine_config::pem::Certificate;
+use machine_config::programs::Programs;
+use machine_config::proxy::Proxy;
 use machine_config::registry::Registries;
 use machine_config::system::System;
 use machine_config::{ClusterName, Part};
 
+pub(super) use checks::is_whole;
 pub use diagnostics::{Issue, PlanError};
 pub use format::{Etcd, Lifetimes, Network, PlannedAddressing, PlannedMachine};
 
+use super::files::Files;
 use super::manifests::ManifestFile;
 use diagnostics::Diagnostics;
 use format::Description;
@@ -45,8 +52,13 @@ pub struct Plan {
     pub kubernetes: Kubernetes,
     /// The add-ons that are on, with their settings.
     pub addons: BTreeMap<String, toml::Table>,
-    /// Read by [`super::manifests::read`].
+    /// Read by [`super::files::read`].
     pub manifests: Vec<ManifestFile>,
+    pub files: Files,
+    /// From `files`.
+    pub certificates: Option<Certificate>,
+    pub programs: Programs,
+    pub proxy: Option<Proxy>,
     pub log: Option<Log>,
     /// Mirrors, private CAs and credentials of container registries.
     pub registries: Registries,
@@ -70,6 +82,10 @@ impl Plan {
         checks::labels(&description, &mut errors);
         checks::wipes(&description, &mut errors);
         checks::etcd(&description, &mut errors);
+        system::check(&description, &mut errors);
+        let (programs, proxy) =
+            (programs::check(&description, &mut errors), system::proxy(&description, &mut errors));
+        description.files.paths().for_each(|path| addons::check_place("files", path, &mut errors));
         addons::check_manifests(&description.manifests, &mut errors);
         let addons = addons::choose(std::mem::take(&mut description.addons), &catalog.addons, &mut errors);
         let endpoint = checks::endpoint(&description, &mut errors);
@@ -85,6 +101,10 @@ impl Plan {
             etcd,
             kubernetes,
             addons: _,
+            flags: _,
+            config: _,
+            proxy: _,
+            files,
             manifests,
             log,
             registries,
@@ -103,6 +123,10 @@ impl Plan {
             etcd,
             kubernetes,
             addons,
+            files,
+            certificates: None,
+            programs,
+            proxy,
             manifests,
             log,
             registries,

@@ -26,6 +26,8 @@ A section can also be written in one line at the top of the file: `endpoint = { 
 const COMPLETE: &str = r#"
 name = "prod"
 endpoint = { virtual-address = "10.77.0.100" }
+proxy = { url = "http://proxy.example", username = "node" }
+kubernetes.oidc = { issuer = "https://login.example", client-id = "kubectl" }
 log = { forward = "tls://logs.example:6514", ca = "" }
 
 [network]

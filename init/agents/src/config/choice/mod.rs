@@ -163,7 +163,8 @@ pub(super) fn problem(choice: &Choice, now: Timestamp) -> Option<String> {
         )),
         Some(_) => {}
         None if problems.is_empty() => problems.push(
-            "waiting for a config: no disk with the ext4 label slipway-config and a file machine.slipway is attached"
+            "waiting for a config: no disk with the ext4 label slipway-config and a file machine.slipway is attached, and no \
+             cidata or config-2 volume has that file as its user data"
                 .to_owned(),
         ),
         None => problems.push("waiting for another config".to_owned()),
