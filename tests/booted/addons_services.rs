@@ -1,6 +1,6 @@
 //! The add-ons metrics-server and metallb.
 //!
-//! The tests have their own cluster, share it and run in order.
+//! The tests share the cluster of `workloads`, and run in order.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -14,7 +14,7 @@ use libtest_mimic::Trial;
 use serde_json::Value;
 
 use crate::ha::{longest_gap, machine_up};
-use crate::shared;
+use crate::workloads;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// A request without an answer in this time has failed.
@@ -24,24 +24,8 @@ const OBSERVED: Duration = Duration::from_secs(30);
 /// Speakers miss a lost one after 5 s.
 const GAP_MAX: Duration = Duration::from_secs(12);
 
-/// Added to the example `demo`.
-const MORE: &str = r#"
-[[machine]]
-name = "w2"
-role = "worker"
-address = "10.77.0.14"
-
-[[machine]]
-name = "w3"
-role = "worker"
-address = "10.77.0.15"
-
-[addons.metallb]
-addresses = ["10.77.0.240-10.77.0.250"]
-"#;
-
 /// Its pods leave the node with the label `lost` when they are restarted.
-const WEB: &str = r#"
+pub const WEB: &str = r#"
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: web }
@@ -62,15 +46,8 @@ spec:
 "#;
 
 pub fn trials() -> Vec<Trial> {
-    let boot = || {
-        let description = format!("{}{MORE}", include_str!("../../profiles/examples/demo.toml"));
-        let cluster = Cluster::boot(&description)?;
-        cluster.apply(WEB)?;
-        cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=5m"])?;
-        Ok(cluster)
-    };
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
-        Trial::test(format!("addons::{name}"), move || shared::run(module_path!(), boot, test))
+        Trial::test(format!("addons::{name}"), move || workloads::on_cluster(test))
     };
     // For `cargo xtask test --full`.
     let slow = |name, test| trial(name, test).with_ignored_flag(true);
@@ -85,7 +62,7 @@ pub fn trials() -> Vec<Trial> {
 fn top(cluster: &Cluster) -> Result<()> {
     wait::until("kubectl top shows all nodes and the pod", TIMEOUT, || {
         let nodes = cluster.kubectl(&["top", "nodes"])?;
-        ensure!(["cp1", "w1", "w2", "w3"].iter().all(|node| nodes.contains(node)), "{nodes}");
+        ensure!(["cp1", "cp2", "cp3", "w1", "w2"].iter().all(|node| nodes.contains(node)), "{nodes}");
         let pods = cluster.kubectl(&["top", "pods"])?;
         ensure!(pods.contains("web-"), "{pods}");
         Ok(())

@@ -20,7 +20,8 @@ use crate::{life, rollouts, shared};
 const TIMEOUT: Duration = Duration::from_secs(300);
 const NODES: [&str; 5] = ["cp1", "cp2", "cp3", "w1", "w2"];
 const BALANCERS: [&str; 2] = ["lb1", "lb2"];
-const VIRTUAL_ADDRESS: &str = "10.77.0.100/32";
+/// Its end, which the examples have in common.
+const VIRTUAL_ADDRESS: &str = ".0.100/32";
 const CONFIG_MAP: &str = "/api/v1/namespaces/default/configmaps/gaps";
 
 /// Pause between two requests of a client.
@@ -310,7 +311,7 @@ pub fn machine_up(cluster: &Cluster, machine: &str) -> Result<()> {
 }
 
 /// A process that ends with the test.
-struct Process(Child);
+pub struct Process(pub Child);
 
 impl Drop for Process {
     fn drop(&mut self) {

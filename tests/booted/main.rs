@@ -4,13 +4,16 @@ mod addons_services;
 mod api;
 mod bad_upgrade;
 mod cluster;
+mod company;
 mod dashboard;
 mod earlier_release;
 mod etcd;
 mod firewall;
 mod ha;
 mod integrity;
+mod known_settings;
 mod life;
+mod links;
 mod machines;
 mod network_boot;
 mod own_objects;
@@ -20,11 +23,16 @@ mod rolling_upgrade;
 mod rollouts;
 mod shared;
 mod single;
+mod site_tools;
+mod sites;
 mod stacked;
+mod system;
 mod three;
 mod upgrade;
+mod user_data;
 mod volumes;
 mod web;
+mod workloads;
 
 use std::process::ExitCode;
 
@@ -43,6 +51,7 @@ fn main() -> ExitCode {
             single::trials(),
             machines::trials(),
             network_boot::trials(),
+            system::on_qemu(),
         ]
         .into_iter()
         .flatten()
@@ -53,6 +62,9 @@ fn main() -> ExitCode {
         [
             integrity::trials(),
             vec![machines::without_firmware()],
+            links::trials(),
+            system::trials(),
+            vec![user_data::trial(), known_settings::trial()],
             upgrade::trials(),
             bad_upgrade::trials(),
             etcd::trials(),
@@ -67,6 +79,9 @@ fn main() -> ExitCode {
             life::trials(),
             volumes::trials(),
             addons_services::trials(),
+            workloads::trials(),
+            sites::trials(),
+            company::trials(),
             vec![three::trial(), stacked::trial(), earlier_release::trial()],
         ]
         .into_iter()

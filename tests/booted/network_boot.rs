@@ -124,9 +124,13 @@ fn events() -> Result<Vec<Value>> {
 
 /// The log of the lab's supervisor.
 fn log() -> Result<String> {
+    let path = lab_directory(LAB)?.join("supervisor.log");
+    fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
+}
+
+pub fn lab_directory(lab: &str) -> Result<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/state"));
-    let state = state.or_else(home).context("finding the lab's log")?;
-    let path = state.join("slipway/labs").join(LAB).join("supervisor.log");
-    fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
+    let state = state.or_else(home).context("finding the lab's directory")?;
+    Ok(state.join("slipway/labs").join(lab))
 }

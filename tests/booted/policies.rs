@@ -20,7 +20,7 @@ const SHORT: Duration = Duration::from_secs(30);
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Shared) -> Result<()>| Trial::test(name, move || on_cluster(test));
     vec![
-        trial("a_policy_allows_only_the_pods_that_it_names", ingress),
+        trial("a_policy_allows_only_the_pods_that_it_names", |shared| ingress(&shared.cluster)),
         trial("a_policy_applies_from_the_first_packet_of_a_pod_also_after_a_power_cut", first_packet),
         // Compiles another project.
         Trial::test("a_cluster_without_flannel_and_kube_proxy_gets_ready_with_kube_router", || {
@@ -30,11 +30,15 @@ pub fn trials() -> Vec<Trial> {
     ]
 }
 
-fn ingress(shared: &Shared) -> Result<()> {
-    let cluster = &shared.cluster;
+pub fn ingress(cluster: &Cluster) -> Result<()> {
     let ask = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "get", "http://echo/"]);
     // Other tests restart machines.
     wait::until("the client reaches the Service", TIMEOUT, ask)?;
+    let service = cluster.get(&["service", "echo"])?;
+    let url =
+        format!("http://{}/", service["spec"]["clusterIP"].as_str().context("the Service has no address")?);
+    let latency = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "time", &url]);
+    print!("without a policy: {}", latency()?);
     let policy = json!({
         "apiVersion": "networking.k8s.io/v1",
         "kind": "NetworkPolicy",
@@ -51,6 +55,7 @@ fn ingress(shared: &Shared) -> Result<()> {
     })?;
     cluster.kubectl(&["label", "pod", "client", "friend=yes"])?;
     wait::until("the policy allows the client", SHORT, ask)?;
+    print!("with a policy: {}", latency()?);
     cluster.kubectl(&["delete", "networkpolicy", "echo"])?;
     cluster.kubectl(&["label", "pod", "client", "friend-"]).map(drop)
 }
@@ -103,7 +108,10 @@ fn other_plugin() -> Result<()> {
     let directory = tempfile::tempdir().context("creating a directory for the image")?;
     cli::run(["lab", "load", "--lab", cluster.lab(), &kube_router_image(directory.path())?])?;
     let endpoint = demo.lines().find_map(|line| line.strip_prefix("address = ")).context("no address")?;
-    cluster.apply(&include_str!("kube-router.yaml").replace("ENDPOINT", endpoint))?;
+    let server = format!("https://{}:6443", endpoint.trim_matches('"'));
+    cluster.apply(
+        &kube_router_manifest()?.replace("%APISERVER%", &server).replace("%CLUSTERCIDR%", "10.244.0.0/16"),
+    )?;
     for node in ["w1", "w2"] {
         cluster.node_ready(node, TIMEOUT)?;
     }
@@ -111,12 +119,22 @@ fn other_plugin() -> Result<()> {
     let echo = cluster.pod_ready("echo", TIMEOUT)?;
     let address = echo["status"]["podIP"].as_str().context("the pod has no address")?;
     get(&cluster, &format!("http://{address}:8080/"))?;
+    // By two Services: the cluster's DNS, and the pod's own.
+    get(&cluster, "http://echo/")?;
     let client = Client::admin(&cluster.files());
     for node in ["cp1", "w1"] {
         let status = client.reply(node, &["status"])?;
         ensure!(status["stage"] == "up", "{node}: {status}");
     }
     Ok(())
+}
+
+/// The project's own manifest, from its sources in the store.
+fn kube_router_manifest() -> Result<String> {
+    let sources = cli::component("e2e-kube-router")?
+        .join("../../../go/mod/github.com/cloudnativelabs/kube-router/v2@v2.1.0");
+    let path = sources.join("daemonset/generic-kuberouter-all-features.yaml");
+    std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
 }
 
 /// An archive as `docker save` makes it.
@@ -129,9 +147,9 @@ fn kube_router_image(directory: &Path) -> Result<String> {
         touch root/etc/iproute2/rt_tables
         tar --create --file layer.tar --directory root .
         digest=$(sha256sum layer.tar | cut -d ' ' -f 1)
-        echo '{"architecture":"amd64","os":"linux","config":{"Env":["PATH=/usr/sbin:/usr/bin"]},
+        echo '{"architecture":"amd64","os":"linux","config":{"Entrypoint":["kube-router"],"Env":["PATH=/usr/sbin:/usr/bin"]},
             "rootfs":{"type":"layers","diff_ids":["sha256:'$digest'"]}}' > config.json
-        echo '[{"Config":"config.json","RepoTags":["slipway.local/kube-router:1"],"Layers":["layer.tar"]}]' > manifest.json
+        echo '[{"Config":"config.json","RepoTags":["cloudnativelabs/kube-router:latest"],"Layers":["layer.tar"]}]' > manifest.json
         tar --create --file image.tar layer.tar config.json manifest.json"#;
     let mut command = Command::new("sh");
     command.args(["-ec", shell, "sh"]).current_dir(directory);

@@ -29,7 +29,7 @@ fn query(cluster: &Cluster, query: &str) -> Result<String> {
 }
 
 /// Loads an image with the component `e2e-storage`.
-fn load_image(cluster: &Cluster) -> Result<()> {
+pub fn load_image(cluster: &Cluster) -> Result<()> {
     let files = cli::component("e2e-storage")?;
     let directory = tempfile::tempdir().context("creating a directory for the image")?;
     let shell = r#"mkdir --parents links/etc

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
-use libtest_mimic::Failed;
+use libtest_mimic::{Failed, Trial};
 
 struct Running {
     name: &'static str,
@@ -32,4 +32,12 @@ pub fn run<T: Any + Send>(
 
 pub fn stop() {
     drop(RUNNING.lock().unwrap_or_else(PoisonError::into_inner).take());
+}
+
+/// A test that boots its own machines.
+pub fn alone(name: &str, test: impl FnOnce() -> Result<()> + Send + 'static) -> Trial {
+    Trial::test(name, move || {
+        stop();
+        test().map_err(|error| format!("{error:#}").into())
+    })
 }

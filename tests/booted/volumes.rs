@@ -1,4 +1,4 @@
-//! The add-ons `local-storage` and `nfs`. The tests share a cluster of their own and run in order.
+//! The add-ons `local-storage` and `nfs`. The tests share the cluster of `workloads`, and run in order.
 
 use std::thread;
 use std::time::Duration;
@@ -9,21 +9,16 @@ use e2e::cluster::Cluster;
 use e2e::wait;
 use libtest_mimic::Trial;
 
-use crate::cluster::{SECOND_WORKER, TIMEOUT, rebooted};
-use crate::{postgres, shared};
+use crate::cluster::{TIMEOUT, rebooted};
+use crate::{postgres, workloads};
 
-const ADDONS: &str = "
-[addons.nfs]
-server = \"10.96.0.200\"
-path = \"/exports\"
-";
-const OBJECTS: &str = include_str!("volumes.yaml");
+pub const OBJECTS: &str = include_str!("volumes.yaml");
 /// How long the NFS server is away.
 const OUTAGE: Duration = Duration::from_secs(60);
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
-        Trial::test(format!("volumes::{name}"), move || shared::run(module_path!(), boot, test))
+        Trial::test(format!("volumes::{name}"), move || workloads::on_cluster(test))
     };
     vec![
         trial("a_full_volume_has_the_size_of_its_claim_and_leaves_the_machine_its_space", full_volume),
@@ -31,14 +26,6 @@ pub fn trials() -> Vec<Trial> {
         trial("pods_on_two_workers_write_to_an_nfs_server_that_goes_away", nfs).with_ignored_flag(true),
         trial("postgresql_keeps_its_rows_after_a_reboot", reboot),
     ]
-}
-
-fn boot() -> Result<Cluster> {
-    let demo = include_str!("../../profiles/examples/demo.toml");
-    let cluster = Cluster::boot(&format!("{demo}{SECOND_WORKER}{ADDONS}"))?;
-    postgres::start(&cluster)?;
-    cluster.apply(OBJECTS)?;
-    Ok(cluster)
 }
 
 fn shell(cluster: &Cluster, pod: &str, commands: &str) -> Result<String> {

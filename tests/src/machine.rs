@@ -58,6 +58,14 @@ impl Setup {
         self.path("cluster/machines").join(format!("{NAME}.slipway"))
     }
 
+    /// Replaces text in the cluster's description.
+    pub fn edit(&self, from: &str, to: &str) -> Result<()> {
+        let path = self.path("cluster/cluster.toml");
+        let description = std::fs::read_to_string(&path).context("reading the description")?;
+        ensure!(description.contains(from), "the description does not contain {from:?}");
+        std::fs::write(&path, description.replacen(from, to, 1)).context("writing the description")
+    }
+
     /// Replaces text in the config and signs it again.
     pub fn change_config(&self, from: &str, to: &str) -> Result<()> {
         let payload = cli::run(["config", "show", "--payload", &text(&self.config())])?;
@@ -86,7 +94,7 @@ impl Setup {
     pub fn build_signed_image(&mut self) -> Result<()> {
         // Fails if there is a key already.
         let _ = cli::attempt(["keys", "secure-boot"])?;
-        self.build_disk_image(&[])
+        self.build_disk_image(&["--cluster", &text(&self.path("cluster"))])
     }
 
     /// Builds the disk image, and the kernel that runs it under User-mode Linux.
@@ -147,7 +155,12 @@ impl Setup {
 
     /// Does not wait until the machine is up.
     pub fn boot(&self, data_disk: Option<&Path>) -> Result<Machine<'_>> {
-        self.boot_with(data_disk.as_slice(), &["--driver", &cli::driver()], TIMEOUT)
+        self.boot_with_disks(data_disk.as_slice())
+    }
+
+    /// The first disk is for the machine's data.
+    pub fn boot_with_disks(&self, disks: &[&Path]) -> Result<Machine<'_>> {
+        self.boot_with(disks, &["--driver", &cli::driver()], TIMEOUT)
     }
 
     /// Boots by firmware under QEMU, with these options of `slipway lab up`.

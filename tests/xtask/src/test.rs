@@ -62,8 +62,9 @@ pub fn run(args: &Args) -> Result<()> {
         (None, None) => vec![Driver::Uml, Driver::Qemu],
     };
     let mut roles = ROLES.to_vec();
+    roles.push("single");
     if args.full {
-        roles.push("single");
+        roles.push("stacked");
     }
     build_images(&drivers, &roles)?;
     if drivers.contains(&Driver::Qemu) {

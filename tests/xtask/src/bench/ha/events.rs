@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::bench::boot::json_of;
 use crate::run::{quiet, slipway};
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub struct Event {
     pub name: &'static str,
     pub title: &'static str,
@@ -71,7 +71,31 @@ pub static EVENTS: [Event; 15] = [
     }),
 ];
 
-/// A running lab with the machines of the topology `ha`.
+/// For three machines that share the address, where each one is control plane and etcd member.
+pub static EVENTS_OF_THREE: [Event; 10] = [
+    EVENTS[0],
+    event("other-killed", "machine without the address loses power", Some(3.0), |lab| {
+        lab.machine("kill", &lab.other()?)
+    }),
+    event("other-paused", "machine without the address hangs", Some(3.0), |lab| {
+        lab.fault(&[&lab.other()?, "pause"])
+    }),
+    event("api-restarted", "API server with the address restarts", Some(3.0), |lab| {
+        lab.service(&["restart", "kube-apiserver"], &lab.balancer()?)
+    }),
+    event("keepalived-killed", "keepalived is killed", Some(3.0), |lab| {
+        lab.service(&["signal", "virtual-address", "kill"], &lab.balancer()?)
+    }),
+    event("owner-killed", "machine with the address loses power", Some(3.0), |lab| {
+        lab.machine("kill", &lab.balancer()?)
+    }),
+    event("owner-cut", "its cable is unplugged", Some(3.0), |lab| lab.fault(&[&lab.balancer()?, "cut"])),
+    event("owner-paused", "it hangs", Some(3.0), |lab| lab.fault(&[&lab.balancer()?, "pause"])),
+    EVENTS[13],
+    EVENTS[14],
+];
+
+/// A running lab with the machines of the topology `ha` or `three`.
 #[derive(Debug)]
 pub struct Lab {
     pub name: String,
@@ -89,13 +113,19 @@ impl Lab {
         Ok(names.filter(|name| name.starts_with(prefix)).map(str::to_owned).collect())
     }
 
-    /// The load balancer that has the endpoint's address.
+    /// The machine that has the endpoint's address.
     fn balancer(&self) -> Result<String> {
         let status = self.status()?;
         let api =
             status["forwards"].as_array().into_iter().flatten().find(|forward| forward["name"] == "api");
         let machine = api.and_then(|api| api["machine"].as_str()).map(str::to_owned);
         machine.context("no machine has the endpoint's address")
+    }
+
+    /// A machine without the endpoint's address.
+    fn other(&self) -> Result<String> {
+        let owner = self.balancer()?;
+        self.machines("")?.into_iter().find(|name| *name != owner).context("the lab has one machine")
     }
 
     /// The leader of etcd, or one of its followers.

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use crate::run::{loud, slipway, target_dir};
 use crate::test::{Driver, ROLES, build_images};
 use endpoint::Endpoint;
-use events::{EVENTS, Event, Lab};
+use events::{EVENTS, EVENTS_OF_THREE, Event, Lab};
 use gap::{Gap, Request};
 use load::{Load, Series};
 use workload::{History, Workload};
@@ -35,6 +35,9 @@ const PAGE: &str = "bench-ha.html";
 pub struct Args {
     /// Only events with this text in their name. Default: all
     filter: Option<String>,
+    /// Measure three machines for everything. Default: ten machines
+    #[arg(long)]
+    three: bool,
     /// Use this running lab, and keep it. Default: a new lab
     #[arg(long, value_name = "LAB")]
     lab: Option<String>,
@@ -69,15 +72,19 @@ struct Noticed {
 }
 
 pub fn run(args: &Args) -> Result<()> {
+    let (topology, roles, all) = match args.three {
+        true => ("three", &["single"][..], &EVENTS_OF_THREE[..]),
+        false => ("ha", &ROLES[..], &EVENTS[..]),
+    };
     let chosen =
         |event: &&Event| args.filter.as_ref().is_none_or(|filter| event.name.contains(filter.as_str()));
-    let events: Vec<&'static Event> = EVENTS.iter().filter(chosen).collect();
-    let names: Vec<&str> = EVENTS.iter().map(|event| event.name).collect();
+    let events: Vec<&'static Event> = all.iter().filter(chosen).collect();
+    let names: Vec<&str> = all.iter().map(|event| event.name).collect();
     ensure!(!events.is_empty(), "no such event; there are {}", names.join(", "));
     let lab = Lab { name: args.lab.clone().unwrap_or_else(|| "bench-ha".to_owned()) };
     if args.lab.is_none() {
-        build_images(&[Driver::Uml], &ROLES)?;
-        let up = ["lab", "up", &lab.name, "--topology", "ha", "--driver", "uml", "--timeout", "900"];
+        build_images(&[Driver::Uml], roles)?;
+        let up = ["lab", "up", &lab.name, "--topology", topology, "--driver", "uml", "--timeout", "900"];
         loud(slipway(&up)?.stdout(std::io::stderr()))?;
     }
     let mut outcomes = Vec::new();

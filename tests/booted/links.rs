@@ -1,0 +1,91 @@
+//! Bonds and VLANs of a single machine.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use e2e::api::Client;
+use e2e::machine::Setup;
+use e2e::{cli, wait};
+use libtest_mimic::Trial;
+use serde_json::Value;
+
+use crate::cluster::TIMEOUT;
+use crate::ha::longest_gap;
+use crate::shared;
+
+const LAB: &str = "e2e-links";
+/// Short, so that a lost packet does not hide when the link works again.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
+
+pub fn trials() -> Vec<Trial> {
+    let trial = |(name, mode)| {
+        shared::alone(&format!("links::{name}_has_dhcp_in_a_vlan_and_survives_each_cable"), move || {
+            bond(mode)
+        })
+    };
+    [("an_active_backup_bond", "active-backup"), ("an_lacp_bond", "802.3ad")].map(trial).into()
+}
+
+/// The demo cluster with more lines in `[network]`, and in the entry of its load balancer.
+pub fn described(demo: &str, network: &str, machine: &str) -> String {
+    demo.replacen("[network]", &format!("[network]\n{network}"), 1).replacen(
+        "name = \"lb1\"",
+        &format!("name = \"lb1\"\n{machine}"),
+        1,
+    )
+}
+
+/// The interface with an address, as `slipway network` shows it.
+pub fn link_with(client: &Client, machine: &str, address: &str) -> Result<Value> {
+    let network = wait::until("the machine answers", TIMEOUT, || client.reply(machine, &["network"]))?;
+    let mut links = network["links"].as_array().into_iter().flatten();
+    let found = links.find(|link| link["addresses"].to_string().contains(address));
+    found.cloned().with_context(|| format!("no interface has {address}: {network}"))
+}
+
+fn bond(mode: &str) -> Result<()> {
+    let setup = Setup::described(LAB, |demo| {
+        described(demo, &format!("bond = '{mode}'\nvlan = 10"), "addressing = 'dhcp'")
+    })?;
+    let machine = setup.boot(None)?;
+    machine.wait_for_line(&["machine: up"], 0)?;
+    ensure!(link_with(&setup.client(), "lb1", "10.77.0.10/24")?["name"] == "vlan-machines");
+    let port = cli::run(["lab", "forward", "10.77.0.10:7443", "--lab", LAB])?;
+    let (done, answers) = (AtomicBool::new(false), AtomicU64::new(0));
+    let request = || -> Result<()> {
+        let mut stream = TcpStream::connect(port.trim())?;
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+        // The node API answers with an alert of TLS.
+        stream.write_all(b"hello")?;
+        ensure!(stream.read(&mut [0; 16])? > 0, "no answer");
+        answers.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    };
+    let unplug = |cable: usize| {
+        machine.fault(&["unplug", &cable.to_string()])?;
+        machine.wait_for_line(&["problem", &format!("vec{cable} "), "has no carrier"], 0)?;
+        wait::until("the other cable carries requests", TIMEOUT, request)?;
+        machine.fault(&["--clear"])?;
+        machine.wait_for_line(&["has 10.77.0.10/24 on vlan-machines"], cable)?;
+        // A bond uses a cable some seconds after its carrier is back.
+        thread::sleep(Duration::from_secs(4));
+        anyhow::Ok(())
+    };
+    let gap = thread::scope(|scope| {
+        scope.spawn(|| {
+            while !done.load(Ordering::Relaxed) {
+                let _ = request();
+            }
+        });
+        let client = scope.spawn(|| longest_gap(&done, |_| request()));
+        let outcome = (0..2).try_for_each(unplug);
+        done.store(true, Ordering::Relaxed);
+        outcome.map(|()| client.join().unwrap_or(Duration::MAX))
+    })?;
+    println!("{mode}: {answers:?} answers, none for {:.2} s", gap.as_secs_f64());
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! Kernel arguments, modules, guest agents and the choice of cards, on a single machine.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use e2e::machine::Setup;
+use e2e::{cli, wait};
+use libtest_mimic::Trial;
+use serde_json::{Value, json};
+
+use crate::cluster::TIMEOUT;
+use crate::links::{described, link_with};
+use crate::upgrade::{self, text};
+use crate::{network_boot, shared, site_tools};
+
+const LAB: &str = "e2e-system";
+const SERVER: &str = r#"
+[system]
+kernel-arguments = ["dummy.numdummies=3"]
+kernel-modules = ["dummy", "tcp_bbr", "tcp_cubic"]
+sysctls = { "net.ipv4.tcp_congestion_control" = "bbr" }
+guest-agents = ["qemu", "vmware"]
+
+[[network.extra]]
+name = "storage"
+subnet = "10.78.0.0/24"
+cards = ["00:12.0"]
+mtu = 9000
+"#;
+
+/// For `cargo xtask test --full`, like those on QEMU.
+pub fn trials() -> Vec<Trial> {
+    vec![
+        shared::alone("system::a_machine_returns_from_a_wrong_kernel_argument", wrong_argument)
+            .with_ignored_flag(true),
+    ]
+}
+
+pub fn on_qemu() -> Vec<Trial> {
+    let trials = [
+        shared::alone(
+            "system::a_signed_image_has_the_arguments_modules_cards_and_agents_of_its_description",
+            server,
+        ),
+        shared::alone("system::a_machine_enrols_over_a_vlan_on_a_bond", enrols),
+    ];
+    trials.map(|trial| trial.with_ignored_flag(true)).into()
+}
+
+fn wrong_argument() -> Result<()> {
+    let mut setup = Setup::described(LAB, |demo| format!("{demo}[system]\nkernel-arguments = ['works=1']"))?;
+    let cluster = text(&setup.path("cluster"));
+    setup.build_disk_image(&["--cluster", &cluster])?;
+    let _machine = upgrade::boot(&setup)?;
+    // The kernel then cannot mount the system.
+    setup.edit("works=1", "initcall_blacklist=erofs_module_init")?;
+    let out = text(&setup.path("wrong"));
+    cli::run(["build", "lb", "--artifact", "update", "--cluster", &cluster, "--out", &out])?;
+    let (succeeded, printed) = upgrade::slipway(&setup, &["upgrade", &format!("{out}/lb/lb.update")])?;
+    ensure!(!succeeded && printed.contains("went back"), "slipway upgrade prints {printed}");
+    let (_, messages) = upgrade::slipway(&setup, &["dmesg"])?;
+    ensure!(messages.contains("works=1"), "{messages}");
+    Ok(())
+}
+
+fn server() -> Result<()> {
+    let mut setup = Setup::described(LAB, |demo| {
+        described(demo, "cards = ['virtio_net']\nbond = 'active-backup'", "addresses.storage = '10.78.0.10'")
+            + SERVER
+    })?;
+    setup.build_signed_image()?;
+    let machine = setup.boot_by_firmware(&[], &["--boot", "disk", "--secure-boot"])?;
+    machine.wait_for_line(&["UEFI Secure Boot is enabled"], 0)?;
+    machine.wait_for_line(&["machine: up"], 0)?;
+    let client = setup.client();
+    let storage = link_with(&client, "lb1", "10.78.0.10/24")?;
+    ensure!(storage["mac"] == "52:54:02:4d:00:01" && storage["mtu"] == 9000, "{storage}");
+    let console = machine.console()?;
+    ensure!(!console.contains("kernel-settings: problem"), "{console}");
+    machine.fault(&["unplug", "0"])?;
+    ensure!(link_with(&client, "lb1", "10.77.0.10/24")?["name"] == "bond-machines");
+
+    let running: Value =
+        serde_json::from_slice(&std::fs::read(network_boot::lab_directory(LAB)?.join("running.json"))?)?;
+    let run = Path::new(running["run"].as_str().context("the lab has no directory for sockets")?);
+    let agent = UnixStream::connect(run.join("lb1/run/guest-agent"))?;
+    agent.set_read_timeout(Some(TIMEOUT))?;
+    let send = |command: &str| writeln!(&agent, "{}", json!({ "execute": command }));
+    let mut answers = BufReader::new(&agent).lines();
+    for (command, expected) in [
+        ("guest-network-get-interfaces", "10.78.0.10"),
+        // The module was loaded, with its parameter.
+        ("guest-network-get-interfaces", "dummy2"),
+        ("guest-fsfreeze-freeze", "\"return\": 2"),
+        ("guest-fsfreeze-thaw", "\"return\": 2"),
+        ("guest-exec", "disabled"),
+    ] {
+        send(command)?;
+        let answer = answers.next().context("the agent has ended")??;
+        ensure!(answer.contains(expected), "{command}: {answer}");
+    }
+    send("guest-shutdown")?;
+    machine.wait_for_line(&["switched itself off"], 0)?;
+    // Outside VMware, its agent can only show that it has its libraries.
+    let version = site_tools::output(
+        site_tools::command(&cli::component("open-vm-tools")?, "usr/bin/vmtoolsd").arg("--version"),
+    )?;
+    ensure!(version.contains("VMware Tools daemon"), "{version}");
+    Ok(())
+}
+
+fn enrols() -> Result<()> {
+    let setup = Setup::described(LAB, |demo| described(demo, "bond = '802.3ad'\nvlan = 10", ""))?;
+    let machine = setup.boot_by_firmware(&[], &["--boot", "pxe"])?;
+    machine.wait_for_line(&["machine: up"], 0)?;
+    let log = wait::until("the machine answers", TIMEOUT, || {
+        setup.client().text(&["logs", "enrol", "--node", "lb1"])
+    })?;
+    ensure!(
+        log.lines().any(|line| line.contains("temporary address") && line.contains("vlan-machines")),
+        "{log}"
+    );
+    Ok(())
+}

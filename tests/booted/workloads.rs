@@ -1,0 +1,76 @@
+//! Ten machines with all add-ons, and the examples of docs/workloads.md on them.
+
+use anyhow::{Context, Result, ensure};
+use e2e::cluster::Cluster;
+use e2e::{cli, wait};
+use libtest_mimic::{Failed, Trial};
+
+use crate::cluster::TIMEOUT;
+use crate::{addons_services, policies, postgres, shared, volumes};
+
+const PAGE: &str = include_str!("../../docs/workloads.md");
+const ADDONS: &str = r#"
+[addons.nfs]
+server = "10.96.0.200"
+path = "/exports"
+
+[addons.metallb]
+addresses = ["10.77.0.240-10.77.0.250"]
+"#;
+
+pub fn on_cluster(test: fn(&Cluster) -> Result<()>) -> Result<(), Failed> {
+    let boot = || {
+        let description = format!("{}{ADDONS}", include_str!("../../profiles/examples/ha.toml"));
+        let cluster = Cluster::boot_with(&description, &["--driver", &cli::driver(), "--timeout", "900"])?;
+        cluster.apply(addons_services::WEB)?;
+        cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=5m"])?;
+        postgres::start(&cluster)?;
+        cluster.apply(volumes::OBJECTS)?;
+        Ok(cluster)
+    };
+    shared::run(module_path!(), boot, test)
+}
+
+pub fn trials() -> Vec<Trial> {
+    let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
+        Trial::test(format!("addons::{name}"), move || on_cluster(test))
+    };
+    let policy = |cluster: &Cluster| {
+        cluster.apply(include_str!("echo.yaml")).and_then(|()| policies::ingress(cluster))
+    };
+    vec![
+        trial("a_policy_allows_only_the_pods_that_it_names", policy).with_ignored_flag(true),
+        trial("bird_learns_the_address_of_a_service_from_both_workers", bgp),
+        trial("the_commands_and_objects_of_the_docs_work", documented),
+    ]
+}
+
+/// The page's blocks of code in a language.
+fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
+    PAGE.split("```").skip(1).step_by(2).filter_map(move |block| block.strip_prefix(language))
+}
+
+fn bgp(cluster: &Cluster) -> Result<()> {
+    let peer = blocks("yaml").find(|block| block.contains("BGPPeer")).context("the docs have no BGPPeer")?;
+    cluster.apply(include_str!("bird.yaml"))?;
+    cluster.pod_ready("bird", TIMEOUT)?;
+    cluster.apply(&peer.replace("10.77.0.1,", "10.77.0.31,"))?;
+    wait::until("BIRD has a route through each worker", TIMEOUT, || {
+        let routes = cluster.kubectl(&["exec", "bird", "--", "birdcl", "-s", "/socket", "show", "route"])?;
+        ensure!(
+            ["198.51.100.", "via 10.77.0.41", "via 10.77.0.42"].iter().all(|part| routes.contains(part)),
+            "{routes}"
+        );
+        Ok(())
+    })
+}
+
+fn documented(cluster: &Cluster) -> Result<()> {
+    cluster.kubectl(&["create", "namespace", "monitoring"])?;
+    cluster.kubectl(&["delete", "service", "web", "--ignore-not-found"])?;
+    for line in blocks("sh").flat_map(str::lines).map(str::trim).filter(|line| !line.is_empty()) {
+        let command = line.strip_prefix("kubectl ").with_context(|| format!("no test runs {line:?}"))?;
+        wait::until(line, TIMEOUT, || cluster.kubectl(&command.split(' ').collect::<Vec<_>>()))?;
+    }
+    blocks("yaml").filter(|block| block.contains("apiVersion")).try_for_each(|objects| cluster.apply(objects))
+}
