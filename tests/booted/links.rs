@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
@@ -14,12 +14,11 @@ use libtest_mimic::Trial;
 use serde_json::Value;
 
 use crate::cluster::TIMEOUT;
-use crate::ha::longest_gap;
 use crate::shared;
 
 const LAB: &str = "e2e-links";
 /// Short, so that a lost packet does not hide when the link works again.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(50);
 
 pub fn trials() -> Vec<Trial> {
     let trial = |(name, mode)| {
@@ -65,23 +64,36 @@ fn bond(mode: &str) -> Result<()> {
         answers.fetch_add(1, Ordering::Relaxed);
         Ok(())
     };
+    let reports_cable = |expected: bool| {
+        wait::until("slipway status follows the cable", TIMEOUT, || {
+            let status = setup.client().reply("lb1", &["status"])?.to_string();
+            ensure!(status.contains("has no carrier") == expected, "{status}");
+            Ok(())
+        })
+    };
     let unplug = |cable: usize| {
+        // A bond uses a cable some seconds after its carrier is back. LACP needs the longest, after a boot.
+        thread::sleep(Duration::from_secs(10));
         machine.fault(&["unplug", &cable.to_string()])?;
         machine.wait_for_line(&["problem", &format!("vec{cable} "), "has no carrier"], 0)?;
-        wait::until("the other cable carries requests", TIMEOUT, request)?;
+        reports_cable(true)?;
         machine.fault(&["--clear"])?;
+        reports_cable(false)?;
         machine.wait_for_line(&["has 10.77.0.10/24 on vlan-machines"], cable)?;
-        // A bond uses a cable some seconds after its carrier is back.
-        thread::sleep(Duration::from_secs(4));
         anyhow::Ok(())
     };
     let gap = thread::scope(|scope| {
-        scope.spawn(|| {
+        let client = scope.spawn(|| {
+            let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
             while !done.load(Ordering::Relaxed) {
-                let _ = request();
+                let is_answered = request().is_ok();
+                longest = longest.max(last.elapsed());
+                if is_answered {
+                    last = Instant::now();
+                }
             }
+            longest
         });
-        let client = scope.spawn(|| longest_gap(&done, |_| request()));
         let outcome = (0..2).try_for_each(unplug);
         done.store(true, Ordering::Relaxed);
         outcome.map(|()| client.join().unwrap_or(Duration::MAX))

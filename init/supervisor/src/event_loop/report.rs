@@ -37,6 +37,8 @@ impl Supervisor {
     }
 
     pub(super) fn problem(&mut self, service: UnitId, text: String, now: Monotonic) {
+        // A readiness that is printed later would clear the problem.
+        self.print_news();
         if self.problems.get(&service) != Some(&text) {
             self.console.say(now, Subject::Machine, &format!("problem: {text}"));
             self.problems.insert(service, text);
@@ -44,8 +46,8 @@ impl Supervisor {
     }
 
     pub(super) fn status(&mut self, service: UnitId, text: String, now: Monotonic) {
-        self.problems.remove(&service);
-        if self.statuses.get(&service) == Some(&text) {
+        let is_solved = self.problems.remove(&service).is_some();
+        if !is_solved && self.statuses.get(&service) == Some(&text) {
             return;
         }
         // Agents report about the machine, other services about themselves.
