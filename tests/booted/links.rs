@@ -14,7 +14,9 @@ use libtest_mimic::Trial;
 use serde_json::Value;
 
 use crate::cluster::TIMEOUT;
+use crate::ha::Process;
 use crate::shared;
+use crate::upgrade::text;
 
 const LAB: &str = "e2e-links";
 /// Short, so that a lost packet does not hide when the link works again.
@@ -26,7 +28,12 @@ pub fn trials() -> Vec<Trial> {
             bond(mode)
         })
     };
-    [("an_active_backup_bond", "active-backup"), ("an_lacp_bond", "802.3ad")].map(trial).into()
+    let bonds = [("an_active_backup_bond", "active-backup"), ("an_lacp_bond", "802.3ad")].map(trial);
+    bonds
+        .into_iter()
+        .chain([shared::alone("links::a_bond_goes_and_comes_and_a_power_cut_ends_a_trial", changed)
+            .with_ignored_flag(true)])
+        .collect()
 }
 
 /// The demo cluster with more lines in `[network]`, and in the entry of its load balancer.
@@ -100,4 +107,33 @@ fn bond(mode: &str) -> Result<()> {
     })?;
     println!("{mode}: {answers:?} answers, none for {:.2} s", gap.as_secs_f64());
     Ok(())
+}
+
+fn changed() -> Result<()> {
+    let setup =
+        Setup::described(LAB, |demo| described(demo, "bond = 'active-backup'", "addressing = 'static'"))?;
+    let machine = setup.boot(None)?;
+    machine.wait_for_line(&["machine: up"], 0)?;
+    let apply = ["cluster", "apply", &text(&setup.path("cluster"))];
+    let is_on = |name: &str| {
+        let link = link_with(&setup.client(), "lb1", "10.77.0.10/24")?;
+        ensure!(link["name"] == name, "{link}");
+        Ok(())
+    };
+    for (from, to, interface) in [
+        ("'active-backup'", "'none'", "vec0"),
+        ("'static'", "'dhcp'", "vec0"),
+        ("'none'", "'active-backup'", "bond-machines"),
+    ] {
+        setup.edit(from, to)?;
+        cli::run(apply)?;
+        is_on(interface)?;
+    }
+    setup.edit("[network]", "[network]\nvlan = 99")?;
+    let command = Process(cli::command(apply)?.spawn()?);
+    machine.wait_for_line(&["no DHCP server answers on vlan-machines"], 0)?;
+    drop(command);
+    machine.order("power-cycle")?;
+    machine.wait_for_line(&["machine: up"], 1)?;
+    is_on("bond-machines")
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::cluster::TIMEOUT;
 use crate::links::{described, link_with};
 use crate::upgrade::{self, text};
-use crate::{network_boot, shared, site_tools};
+use crate::{network_boot, shared};
 
 const LAB: &str = "e2e-system";
 const SERVER: &str = r#"
@@ -79,6 +79,7 @@ fn server() -> Result<()> {
     ensure!(storage["mac"] == "52:54:02:4d:00:01" && storage["mtu"] == 9000, "{storage}");
     let console = machine.console()?;
     ensure!(!console.contains("kernel-settings: problem"), "{console}");
+    ensure!(client.text(&["logs", "open-vm-tools", "--node", "lb1"])?.contains("does not run on VMware"));
     machine.fault(&["unplug", "0"])?;
     ensure!(link_with(&client, "lb1", "10.77.0.10/24")?["name"] == "bond-machines");
 
@@ -103,11 +104,6 @@ fn server() -> Result<()> {
     }
     send("guest-shutdown")?;
     machine.wait_for_line(&["switched itself off"], 0)?;
-    // Outside VMware, its agent can only show that it has its libraries.
-    let version = site_tools::output(
-        site_tools::command(&cli::component("open-vm-tools")?, "usr/bin/vmtoolsd").arg("--version"),
-    )?;
-    ensure!(version.contains("VMware Tools daemon"), "{version}");
     Ok(())
 }
 

@@ -32,7 +32,10 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
     let message = error.message();
     let value = error.span().and_then(|at| text.get(at)).unwrap_or_default();
     if let Some(key) = quoted(message, "unknown field `") {
-        return match home(key) {
+        // `[flags.etcd]` and the `gateway` of an extra network are not in the wrong place: they do not exist.
+        let is_meant_here = (key == "etcd" && message.contains("`containerd`"))
+            || (key == "gateway" && message.contains("`carries`"));
+        return match home(key).filter(|_| !is_meant_here) {
             Some(section) => format!("`{key}` belongs {section}"),
             None => message.to_owned(),
         };
@@ -49,6 +52,9 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
         let example = value.trim_matches(['"', '\'']).parse::<Ipv4Addr>();
         let example = example.map_or_else(|_| "10.0.0.0/24".to_owned(), |address| format!("{address}/24"));
         return format!("{value} is not a network with its prefix length, such as \"{example}\"");
+    }
+    if message.contains("is not https://HOST") && value.contains('@') {
+        return "a URL cannot have credentials: use `username` and `password`".to_owned();
     }
     if message.starts_with("wanted exactly 1 element") {
         return "choose one of `path`, `serial`, `model` and `size`: a serial is the safest".to_owned();

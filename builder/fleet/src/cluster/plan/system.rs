@@ -139,6 +139,8 @@ mod tests {
             ("[system]\nkernel-arguments = ['quiet panic=0']", "one word"),
             ("[system]\nkernel-arguments = ['--']", "one word"),
             ("[system]\nkernel-modules = ['a.ko']", "not the name of a module"),
+            ("[proxy]\nurl = 'http://a:b@p'", "use `username` and `password`"),
+            ("[flags.etcd]", "expected one of `kube-apiserver`"),
             ("[proxy]\nurl = 'http://p'\nno-proxy = '10.*'", "not a domain"),
             ("[kubernetes.oidc]\nissuer = 'http://a'\nclient-id = 'a'", "https://"),
             ("[files]\ncoredns = '../Corefile'", "outside the description's directory"),
