@@ -145,6 +145,7 @@ fn kube_router_image(directory: &Path) -> Result<String> {
             ln --symbolic xtables-nft-multi root/usr/sbin/$name; ln --symbolic xtables-nft-multi root/usr/sbin/ip6${name#ip}
         done
         touch root/etc/iproute2/rt_tables
+        printf 'icmp 1 ICMP\ntcp 6 TCP\nudp 17 UDP\n' > root/etc/protocols
         tar --create --file layer.tar --directory root .
         digest=$(sha256sum layer.tar | cut -d ' ' -f 1)
         echo '{"architecture":"amd64","os":"linux","config":{"Entrypoint":["kube-router"],"Env":["PATH=/usr/sbin:/usr/bin"]},
