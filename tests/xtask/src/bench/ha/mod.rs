@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::run::{loud, slipway, target_dir};
+use crate::run::{build_slipway_for_tests, loud, slipway, target_dir};
 use crate::test::{Driver, ROLES, build_images};
 use endpoint::Endpoint;
 use events::{EVENTS, EVENTS_OF_THREE, Event, Lab};
@@ -81,6 +81,7 @@ pub fn run(args: &Args) -> Result<()> {
     let events: Vec<&'static Event> = all.iter().filter(chosen).collect();
     let names: Vec<&str> = all.iter().map(|event| event.name).collect();
     ensure!(!events.is_empty(), "no such event; there are {}", names.join(", "));
+    build_slipway_for_tests()?;
     let lab = Lab { name: args.lab.clone().unwrap_or_else(|| "bench-ha".to_owned()) };
     if args.lab.is_none() {
         build_images(&[Driver::Uml], roles)?;
