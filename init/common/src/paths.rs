@@ -65,7 +65,7 @@ pub const HAPROXY: &str = "/run/slipway/haproxy";
 /// Configuration files of Kubernetes components.
 pub const KUBERNETES: &str = "/run/kubernetes";
 
-/// Like [`CONFIG_SOCKET`], for configs whose network settings the machine tries first.
+/// Like [`CONFIG_SOCKET`], but the machine tries new network settings first.
 pub const CONFIG_TRIAL_SOCKET: &str = "/run/slipway/config/trial-socket";
 
 /// A file for each sysctl of the machine config, with its earlier value. PID 1 leaves these sysctls alone.

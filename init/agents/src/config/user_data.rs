@@ -13,7 +13,7 @@ use super::iso9660;
 const FAT_LABELS: [usize; 2] = [43, 71];
 /// The part of a FAT volume that is read. Tools put the few files at its start.
 const FAT_MAX: u64 = 4 << 20;
-/// Ends the search in a directory whose clusters form a circle.
+/// Ends the search if the clusters of a directory form a circle.
 const READS_MAX: u32 = 100_000;
 
 /// At most `limit` bytes. None for other volumes, and without user data or with some for cloud-init, as Proxmox adds

@@ -243,7 +243,7 @@ pub struct PlannedMachine {
     /// Replaces the `bond` of `[network]`, for a machine with other cables.
     #[schemars(with = "Option<String>", example = &"none")]
     pub bond: Option<Bond>,
-    /// Replaces the `vlan` of the machine's subnet, for example in a VM whose host adds the tag.
+    /// Replaces the `vlan` of the machine's subnet, for example if a hypervisor adds the tag.
     #[schemars(example = 0)]
     pub vlan: Option<u16>,
     /// UUID from the firmware, by which `slipway serve` recognises the machine.
