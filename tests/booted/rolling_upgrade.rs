@@ -19,8 +19,6 @@ use crate::{postgres, shared};
 const ROLES: [&str; 4] = ["lb", "etcd", "control-plane", "worker"];
 const NODES: [&str; 5] = ["cp1", "cp2", "cp3", "w1", "w2"];
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// How long the lock of a killed command lasts.
-const LOCK: Duration = Duration::from_secs(60);
 const LEASE: [&str; 4] = ["lease", "slipway-upgrade", "--namespace", "kube-system"];
 const SERVICE: &str = "/api/v1/namespaces/default/services/web/proxy/";
 /// Two pods, of which one must run at any time.
@@ -134,6 +132,7 @@ fn upgraded(Scene { cluster, directory, current }: &Scene) -> Result<()> {
         let gaps = Gaps::during(cluster, || {
             upgrade_one(cluster, &updates[3])?;
             interrupt(cluster, &arguments)?;
+            // Waits until the lock of the killed command ends.
             let printed = cli::run(&arguments)?;
             println!("{printed}");
             Ok(())
@@ -163,27 +162,32 @@ fn upgrade_one(cluster: &Cluster, update: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Kills the command while the first machine is under way, and expects that a second one has to wait.
+/// Kills the command while it upgrades the first machines. Until then, a second command is refused.
 fn interrupt(cluster: &Cluster, arguments: &[String]) -> Result<()> {
     let mut command = cli::command(arguments)?.spawn().context("starting the upgrade")?;
-    let started = wait::until("a machine is under way", TIMEOUT, || {
+    let refused = refuse_others(cluster, arguments);
+    command.kill().and_then(|()| command.wait()).context("killing the upgrade")?;
+    refused
+}
+
+fn refuse_others(cluster: &Cluster, arguments: &[String]) -> Result<()> {
+    wait::until("a machine is under way", TIMEOUT, || {
         let lease = cluster.get(&LEASE)?;
         let machine = lease["metadata"]["annotations"]["slipway-machines"].as_str().unwrap_or_default();
         ensure!(machine.starts_with("etcd"), "the Lease is {lease}");
         Ok(())
-    });
-    command.kill().and_then(|()| command.wait()).context("killing the upgrade")?;
-    started?;
-    for machines in ["--all", "--node=w2"] {
-        let second = arguments.iter().map(|word| if word == "--all" { machines } else { word });
-        let second = cli::attempt(second)?;
-        let printed = String::from_utf8_lossy(&second.stderr);
-        ensure!(
-            !second.status.success() && printed.contains("is upgrading etcd"),
-            "a second one with {machines} prints {printed}"
-        );
+    })?;
+    for machines in ["--node=w2", "--all"] {
+        // `--all` first offers the update to each machine, and a machine that is busy with it refuses by itself.
+        let second = wait::until("a second command gets to the lock", TIMEOUT, || {
+            let second =
+                cli::attempt(arguments.iter().map(|word| if word == "--all" { machines } else { word }))?;
+            let printed = String::from_utf8_lossy(&second.stderr).into_owned();
+            ensure!(second.status.success() || printed.contains(" is changing "), "it prints {printed}");
+            Ok(second)
+        })?;
+        ensure!(!second.status.success(), "a second command with {machines} is not refused");
     }
-    std::thread::sleep(LOCK);
     Ok(())
 }
 
