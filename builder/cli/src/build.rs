@@ -43,7 +43,7 @@ pub struct Args {
     /// Output directory: images in OUT/ROLE, kernels in OUT/kernel, tools in OUT/tools
     #[arg(short, long, value_name = "DIR", default_value = "out")]
     out: PathBuf,
-    /// Public key that may sign the machines' configs. Default: all of `~/.config/slipway/keys`
+    /// Public key that may sign the machines' configs. Default: all of `~/.config/slipway/keys`, or else a new one there
     #[arg(long = "trust-key", value_name = "FILE.pub")]
     trust_keys: Vec<PathBuf>,
     /// Put no keys into images. Each machine then trusts only the signer of its first config
@@ -61,6 +61,9 @@ pub struct Args {
 
 pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     let has_keys = !args.roles.is_empty() && !args.trust_first;
+    if has_keys && args.trust_keys.is_empty() {
+        crate::keys::create_first(context)?;
+    }
     let order = Order {
         trusted: if has_keys { trusted(&args.trust_keys)? } else { Vec::new() },
         // Now, because it may ask for a passphrase.

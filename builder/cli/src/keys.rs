@@ -115,10 +115,7 @@ fn new(args: New, context: &Context) -> Result<()> {
             (false, Some(passphrase)) => Some(passphrase),
             (false, None) => Some(new_passphrase(keys::ask_passphrase)?),
         };
-        let pair = trust::signing::new_keys(passphrase)?;
-        // Written last, because the pair counts as present once there is a private key.
-        private_file::write(&public, pair.public.as_bytes(), Readers::Everybody)?;
-        private_file::write(&secret, pair.secret.as_bytes(), Readers::Owner)?;
+        create(&directory, passphrase)?;
     } else if args.if_absent {
         keys::load_public_key(&public)?;
     } else {
@@ -128,6 +125,33 @@ fn new(args: New, context: &Context) -> Result<()> {
         );
     }
     report(&secret, &public, context);
+    Ok(())
+}
+
+fn create(directory: &Path, passphrase: Option<String>) -> Result<()> {
+    let pair = trust::signing::new_keys(passphrase)?;
+    private_file::write(&keys::public_path(directory), pair.public.as_bytes(), Readers::Everybody)?;
+    // Written last, because the pair counts as present once there is a private key.
+    private_file::write(&keys::secret_path(directory), pair.secret.as_bytes(), Readers::Owner)
+}
+
+/// Creates a key pair for a user who has no key at all, so that the first build needs no other command.
+pub(crate) fn create_first(context: &Context) -> Result<()> {
+    let directory = keys::default_directory()?;
+    let secret = keys::secret_path(&directory);
+    if secret.exists() || !crate::build::default_keys()?.is_empty() {
+        return Ok(());
+    }
+    let passphrase = keys::passphrase_from_environment();
+    let protection = match passphrase {
+        Some(_) => format!("with the passphrase in {PASSPHRASE_VARIABLE}"),
+        None => "without a passphrase".to_owned(),
+    };
+    create(&directory, passphrase)?;
+    context.progress.note(&format!(
+        "created {} {protection}. Keep it: machines with your images accept only configs and updates that it signs",
+        secret.display()
+    ));
     Ok(())
 }
 

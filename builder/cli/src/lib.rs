@@ -24,6 +24,7 @@ pub mod man;
 pub mod mirror;
 pub mod node;
 pub mod serve;
+mod sources;
 mod sys;
 pub mod verify;
 
@@ -53,7 +54,8 @@ struct Global {
     /// Log more on stderr. Repeat for all log lines
     #[arg(short, long, action = clap::ArgAction::Count, global = true)]
     verbose: u8,
-    /// Directory that contains `profiles/`. Default: the working directory or one above it
+    /// Directory that contains `profiles/`. Default: the working directory or one above it, or else the profiles and
+    /// sources in this program
     #[arg(long, value_name = "DIR", env = "SLIPWAY_ROOT", global = true)]
     root: Option<PathBuf>,
     /// Directory for downloads and builds. Default: `~/.cache/slipway`
@@ -69,7 +71,7 @@ enum Verb {
     Fetch(fetch::Args),
     /// Build images, kernels and tools
     Build(build::Args),
-    /// Rebuild a boot medium from this checkout and compare
+    /// Rebuild a boot medium from source and compare
     Verify(verify::Args),
     /// Show the contents of images and disks
     Inspect(inspect::Args),
@@ -134,7 +136,7 @@ impl Cli {
     }
 }
 
-/// Where a checkout has its images.
+/// Where `slipway build` puts images.
 const OUT: &str = "out";
 
 /// The directory of images: the named one, or `images` beside this program as in a release, or `out`.
@@ -162,38 +164,36 @@ pub struct Context {
 }
 
 impl Context {
-    /// The directory that contains `profiles/`.
-    pub fn root(&self) -> anyhow::Result<PathBuf> {
+    /// The named directory with `profiles/`, or the one that contains the working directory.
+    pub fn checkout(&self) -> anyhow::Result<Option<PathBuf>> {
         if let Some(root) = &self.root {
-            return std::path::absolute(root)
-                .with_context(|| format!("finding the directory {}", root.display()));
+            let root = std::path::absolute(root)
+                .with_context(|| format!("finding the directory {}", root.display()))?;
+            return Ok(Some(root));
         }
-        let here = std::env::current_dir().context("finding the working directory")?;
-        here.ancestors()
-            .find(|directory| directory.join("profiles/components").is_dir())
-            .map(Path::to_path_buf)
-            .with_context(|| {
-                format!(
-                    "this needs Slipway's repository, and there is no profiles/ in {} or above: change to the repository, or name it with --root DIR",
-                    here.display()
-                )
-            })
+        // A removed working directory is in no checkout.
+        let here = std::env::current_dir().unwrap_or_default();
+        let is_checkout = |directory: &&Path| directory.join("profiles/components").is_dir();
+        Ok(here.ancestors().find(is_checkout).map(Path::to_path_buf))
     }
 
+    /// The profiles of the checkout, or else those in this program.
     pub fn profiles(&self) -> anyhow::Result<Profiles> {
-        Ok(Profiles::load(&self.root()?)?)
+        let root = match self.checkout()? {
+            Some(root) => root,
+            None => sources::unpack(&self.store()?)?,
+        };
+        Ok(Profiles::load(&root)?)
     }
 
-    /// The roles and add-ons of `profiles/`, or the shipped ones if there is none.
+    /// The roles and add-ons of the profiles. Needs no store.
     pub fn catalog(&self) -> anyhow::Result<Catalog> {
-        if self.root().is_err() {
-            return Ok(Catalog::shipped()?);
-        }
-        let Profiles { roles, addons, .. } = self.profiles()?;
+        let Some(root) = self.checkout()? else { return Ok(Catalog::shipped()?) };
+        let Profiles { roles, addons, .. } = Profiles::load(&root)?;
         Ok(Catalog { roles, addons })
     }
 
-    /// What downloads and builds from this checkout need.
+    /// What downloads and builds need.
     pub fn build(&self, options: Options) -> anyhow::Result<BuildContext> {
         let profiles = self.profiles()?;
         let lock = Lock::load(&profiles.lock_path())?;

@@ -17,6 +17,10 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     use images::lock::renew::{Renewed, renew};
     use images::lock::{Lock, LockedPackage};
 
+    anyhow::ensure!(
+        context.checkout()?.is_some(),
+        "the lock belongs to a checkout of Slipway: change to its directory, or name it with --root DIR"
+    );
     let mirror = args.mirror.options().mirror.find()?;
     let profiles = context.profiles()?;
     let Renewed { lock, previous } = renew(&profiles, &context.store()?, mirror, &context.progress)?;

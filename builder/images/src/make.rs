@@ -9,7 +9,7 @@ use image_format::manifest::{ImagePath, Kind};
 use progress::{Amount, Outcome};
 use trust::signing::SigningKey;
 
-use crate::build::{BuildContext, Built};
+use crate::build::{BuildContext, Built, Estimate};
 use crate::compose::{self, Rootfs, TrustedKey};
 use crate::emit::{self, BootFiles, BootTools, Kernel, Medium, Release, RoleImage, Signatures};
 use crate::fetch::{self, Sources};
@@ -65,8 +65,11 @@ pub fn make(build: &Arc<BuildContext>, order: &Order, report: &dyn Fn(Made<'_>))
         names.insert(KERNEL.parse()?);
     }
     let missing = build.missing(&names)?;
+    if let Some(text) = Estimate::of(&missing).announcement() {
+        build.progress.note(&text);
+    }
     if !build.options.offline && !missing.is_empty() {
-        fetch::download(build, &Sources::of(profiles, missing)?)?;
+        fetch::download_except_go(build, &Sources::of(profiles, missing)?)?;
     }
     let built = build.build(&names)?;
     report(Made::Components(&built));

@@ -1,6 +1,7 @@
 //! `slipway cluster`: creates, changes and renews clusters and their credentials.
 
 mod apply;
+mod example;
 mod kubeconfig;
 mod renew;
 mod rotate;
@@ -32,6 +33,8 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
+    /// Write an example of a cluster's description, or list the examples
+    Example(example::Args),
     /// Create secrets, an admin kubeconfig and a signed config for each machine
     New(New),
     /// Give machines the configs that an edited cluster.toml asks for
@@ -92,6 +95,7 @@ struct Client {
 
 pub fn run(args: Args, context: &Context) -> Result<()> {
     match args.verb {
+        Verb::Example(args) => example::run(&args, context),
         Verb::New(args) => new(args, context),
         Verb::Apply(args) => apply::run(&args, context),
         Verb::Renew(args) => renew::run(&args, context),

@@ -14,6 +14,9 @@ use machine_config::RoleName;
 
 use crate::{Context, build};
 
+/// The lab's kernel, below the directory of images.
+pub const UML_KERNEL: &str = "kernel/linux-um";
+
 /// A role's image. All paths are absolute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Artifacts {
@@ -28,17 +31,17 @@ pub struct Artifacts {
     pub cmdline: String,
 }
 
-/// Makes the images and programs that `out` lacks, if this is a checkout. Without keys of the user, machines accept any signer.
+/// Makes the images and programs that `out` lacks. Without keys of the user, machines accept any signer.
 pub fn make_missing(out: &Path, plan: &Plan, only: &[String], is_uml: bool, context: &Context) -> Result<()> {
     let is_booted = |name: &str| only.is_empty() || only.iter().any(|only| only == name);
     let machines = plan.machines.iter().filter(|machine| is_booted(machine.name.as_str()));
     let roles: BTreeSet<String> = machines.map(|machine| machine.role.to_string()).collect();
     let roles: Vec<String> = roles.into_iter().filter(|role| !out.join(role).join(FILE).exists()).collect();
     // Images come with the kernel for QEMU.
-    let programs = [("kernel-um", is_uml, "kernel/linux-um"), ("kubectl", true, "tools/kubectl")];
+    let programs = [("kernel-um", is_uml, UML_KERNEL), ("kubectl", true, "tools/kubectl")];
     let missing = programs.iter().filter(|(_, is_used, path)| *is_used && !out.join(path).exists());
     let components = missing.map(|(name, ..)| name.parse()).collect::<Result<Vec<_>, _>>()?;
-    if (roles.is_empty() && components.is_empty()) || context.root().is_err() {
+    if roles.is_empty() && components.is_empty() {
         return Ok(());
     }
     let order = Order {

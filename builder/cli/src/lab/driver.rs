@@ -1,10 +1,12 @@
 //! Chooses the driver of a lab's machines: QEMU where KVM works, or else User-mode Linux, which needs an eighth of the
 //! CPU time of QEMU's software emulation.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use images::build::Options;
+use images::fetch;
 use lab::{Accelerator, DriverSpec, QemuProgram, kvm_works};
 
 use crate::Context;
@@ -17,16 +19,32 @@ pub enum Kind {
     Qemu,
 }
 
-pub fn choose(kind: Option<Kind>, qemu: Option<&Path>, context: &Context) -> Result<DriverSpec> {
+/// `has_uml` says that the kernel for User-mode Linux is built. Otherwise, a download of QEMU may save its build.
+pub fn choose(
+    kind: Option<Kind>,
+    qemu: Option<&Path>,
+    has_uml: bool,
+    context: &Context,
+) -> Result<DriverSpec> {
     match kind {
         Some(Kind::Uml) => Ok(DriverSpec::Uml {}),
         Some(Kind::Qemu) => Ok(with_program(find(qemu, context)?)),
-        None if !Path::new("/dev/kvm").exists() => Ok(DriverSpec::Uml {}),
-        None => match find(qemu, context).map(with_program) {
-            Ok(spec @ DriverSpec::Qemu { accelerator: Accelerator::Kvm, .. }) => Ok(spec),
-            _ => Ok(DriverSpec::Uml {}),
-        },
+        None if !may_have_kvm() => Ok(DriverSpec::Uml {}),
+        None => {
+            let program = if has_uml { find_present(qemu, context) } else { find(qemu, context) };
+            match program.map(with_program) {
+                Ok(spec @ DriverSpec::Qemu { accelerator: Accelerator::Kvm, .. }) => Ok(spec),
+                _ => Ok(DriverSpec::Uml {}),
+            }
+        }
     }
+}
+
+/// Whether the CPU has virtualization, and this user may use it.
+fn may_have_kvm() -> bool {
+    let cpus = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    cpus.split_whitespace().any(|flag| flag == "vmx" || flag == "svm")
+        && File::options().read(true).write(true).open("/dev/kvm").is_ok()
 }
 
 fn with_program(program: QemuProgram) -> DriverSpec {
@@ -34,20 +52,24 @@ fn with_program(program: QemuProgram) -> DriverSpec {
     DriverSpec::Qemu { program, accelerator }
 }
 
-/// The named program, or the locked one, or the installed one.
+/// Like [`find_present`], but downloads the locked program if there is none.
 pub fn find(named: Option<&Path>, context: &Context) -> Result<QemuProgram> {
+    let download =
+        || anyhow::Ok(QemuProgram::in_tree(&fetch::tools(&context.build(Options::default())?, TOOLS)?)?);
+    match find_present(named, context) {
+        Err(_) if named.is_none() => download().with_context(|| {
+            format!("downloading QEMU; or install {INSTALLED}, name one with --qemu, or use --driver uml")
+        }),
+        found => found,
+    }
+}
+
+/// The named program, or the locked one in the store, or the installed one.
+fn find_present(named: Option<&Path>, context: &Context) -> Result<QemuProgram> {
     match named {
         Some(path) if path.is_dir() => Ok(QemuProgram::in_tree(path)?),
         Some(path) => Ok(QemuProgram::installed(path.to_owned())),
-        None => match locked(context) {
-            Ok(program) => Ok(program),
-            Err(why) => match on_path(INSTALLED) {
-                Some(path) => Ok(QemuProgram::installed(path)),
-                None => Err(why.context(format!(
-                    "{INSTALLED} is not installed; fetch the locked one with `slipway fetch --tools qemu`, name one with --qemu, or use --driver uml"
-                ))),
-            },
-        },
+        None => locked(context).or_else(|why| on_path(INSTALLED).map(QemuProgram::installed).ok_or(why)),
     }
 }
 

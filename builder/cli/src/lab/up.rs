@@ -66,7 +66,7 @@ pub struct Args {
     /// Boot the cluster in this directory, which slipway cluster new made. Default: a new cluster
     #[arg(long, value_name = "DIR", conflicts_with = "topology")]
     cluster: Option<PathBuf>,
-    /// Directory of the images. Default: `images` beside this program, or else `out`, where a checkout makes missing ones
+    /// Directory of the images. Default: `images` beside this program, or else `out`, where missing ones are built
     #[arg(long, value_name = "DIR")]
     images: Option<PathBuf>,
     /// Driver of the machines. Default: qemu where KVM works, or else uml
@@ -151,9 +151,10 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
     for (machine, disk) in &args.data_disk {
         data_disks.entry(machine.clone()).or_default().push(disk.clone());
     }
+    let has_uml = images.join(artifacts::UML_KERNEL).exists();
     let options = LabOptions {
         name: name.clone(),
-        driver: driver::choose(args.hardware.driver(args.driver)?, args.qemu.as_deref(), context)?,
+        driver: driver::choose(args.hardware.driver(args.driver)?, args.qemu.as_deref(), has_uml, context)?,
         hardware: args.hardware.clone(),
         only: &args.only,
         data_disks,

@@ -1,6 +1,7 @@
 //! Builds components, each from its locked inputs to a manifest in the store.
 //!
-//! `inputs` makes the cache key, `output` describes results, `component` builds one, `schedule` runs several at once.
+//! `inputs` makes the cache key, `output` describes results, `component` builds one, `schedule` runs several at once,
+//! `estimate` says how long that takes.
 //! [`crate::recipe`] knows how each kind of source is built.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,10 +18,12 @@ use crate::recipe::cargo::toolchain::RustToolchain;
 use crate::store::Store;
 
 pub mod component;
+mod estimate;
 pub mod inputs;
 pub mod output;
 mod schedule;
 
+pub(crate) use estimate::Estimate;
 pub use output::Built;
 
 /// What every build step needs.

@@ -1,23 +1,30 @@
-//! Runs component builds in parallel, the longest first.
+//! Runs component builds in parallel, in one queue for each kind of compiler.
+//!
+//! Go programs are built one after another, the longest first, because later ones reuse its compiled packages. A kernel
+//! compiles at a low priority beside them, and takes the cores that links leave idle.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use progress::{Amount, Outcome};
 
 use super::output::Built;
-use super::{BuildContext, component};
+use super::{BuildContext, Estimate, component};
+use crate::fetch;
 use crate::profile::{Component, ComponentName, Source};
+use crate::recipe::tool_set;
 
-/// Memory that one build may take, in KiB. Linking Kubernetes takes 3 GiB.
-const MEMORY_PER_BUILD: u64 = 4 * 1024 * 1024;
+/// Available memory that parallel builds need, in KiB. Linking Kubernetes alone takes 3 GiB.
+const MEMORY_FOR_PARALLEL: u64 = 6 * 1024 * 1024;
+/// How often the remaining time is updated.
+const ESTIMATE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Parallel builds. Two fill the gaps in which one has a single process.
-const PARALLEL_MAX: usize = 2;
+type Finished = Result<(ComponentName, Built)>;
 
 pub(super) fn run(
     context: &Arc<BuildContext>,
@@ -29,46 +36,46 @@ pub(super) fn run(
         let component = context.profiles.component(name)?;
         match component::find(context, component)? {
             Some(result) => drop(built.insert(name.clone(), result)),
-            None => missing.push(component.clone()),
+            None => missing.push(component),
         }
     }
     if missing.is_empty() {
         return Ok(built);
     }
-    let total = missing.len();
+    let (total, estimate, started) = (missing.len(), Estimate::of(&missing), Instant::now());
     let task = context.progress.task("build", "components", Amount::Steps(total as u64));
     task.set(0);
-    missing.sort_by_cached_key(|component| (Reverse(estimate(component)), component.name.clone()));
-    let queue = Arc::new(Mutex::new(Queue { waiting: missing.into(), modules: Vec::new() }));
+    // Queues share these tools.
+    for tools in missing.iter().filter_map(|component| tool_set(&component.source)) {
+        context.tools(tools)?;
+    }
     let (results, arriving) = mpsc::channel();
-    for _ in 0..parallel_builds(available_memory()).min(total) {
-        let (queue, results, context) = (Arc::clone(&queue), results.clone(), Arc::clone(context));
+    for queue in queues(&missing, available_memory()) {
+        let (results, context) = (results.clone(), Arc::clone(context));
         // Not a scoped thread: after a failure the command ends and takes running builds along.
         std::thread::Builder::new()
             .name("build".to_owned())
             .spawn(move || {
-                loop {
-                    let next = lock(&queue).next();
-                    let Some(component) = next else { return };
-                    let result = component::build(&context, &component);
-                    lock(&queue).finish(&component);
-                    if results.send((component.name, result)).is_err() {
-                        return;
-                    }
+                if let Err(error) = build_all(&context, &queue, &results) {
+                    // Fails if another queue has failed before.
+                    let _ = results.send(Err(error));
                 }
             })
             .context("starting a build thread")?;
     }
     drop(results);
-    for (name, result) in arriving {
-        match result {
-            Ok(result) => built.insert(name, result),
-            Err(error) => {
-                lock(&queue).waiting.clear();
-                return Err(error);
+    loop {
+        if let Some(left) = estimate.left(started.elapsed()) {
+            task.message(&left);
+        }
+        match arriving.recv_timeout(ESTIMATE_INTERVAL) {
+            Ok(finished) => {
+                built.extend([finished?]);
+                task.advance(1);
             }
-        };
-        task.advance(1);
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => break,
+        }
     }
     if let Some(lost) = names.iter().find(|name| !built.contains_key(*name)) {
         anyhow::bail!("the build thread of {lost} panicked");
@@ -77,54 +84,32 @@ pub(super) fn run(
     Ok(built)
 }
 
-struct Queue {
-    waiting: VecDeque<Component>,
-    /// Go modules of running builds.
-    modules: Vec<PathBuf>,
-}
-
-impl Queue {
-    /// Avoids parallel builds of one Go module, because a later build reuses the compiled packages.
-    fn next(&mut self) -> Option<Component> {
-        let free = |component: &Component| module(component).is_none_or(|it| !self.modules.contains(&it));
-        let at = self.waiting.iter().position(free).unwrap_or(0);
-        let component = self.waiting.remove(at)?;
-        self.modules.extend(module(&component));
-        Some(component)
+fn build_all(context: &BuildContext, queue: &[Component], results: &Sender<Finished>) -> Result<()> {
+    if !context.options.offline {
+        fetch::download_go(context, &queue.iter().collect::<Vec<_>>())?;
     }
-
-    fn finish(&mut self, component: &Component) {
-        let at = module(component).and_then(|module| self.modules.iter().position(|other| *other == module));
-        at.map(|at| self.modules.swap_remove(at));
+    for component in queue {
+        let built = component::build(context, component)?;
+        results.send(Ok((component.name.clone(), built))).context("another build has failed")?;
     }
+    Ok(())
 }
 
-fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn module(component: &Component) -> Option<PathBuf> {
-    fs::canonicalize(component.go_module()?).ok()
-}
-
-/// Sorts components by build time: kernels, then Go programs by the number of their dependencies.
-fn estimate(component: &Component) -> (u8, usize) {
-    let dependencies = || {
-        let sums = component.go_module().and_then(|module| fs::read_to_string(module.join("go.sum")).ok());
-        sums.map_or(0, |text| text.lines().count())
-    };
-    match &component.source {
-        Source::Kernel(_) => (3, 0),
-        Source::Go(_) => (2, dependencies()),
-        Source::Cargo(_) | Source::LinuxImage(_) => (1, 0),
-        Source::Deb(_) | Source::Files(_) | Source::Image(_) => (0, 0),
+/// Sorts components into queues. With less than enough `memory`, in KiB, there is one queue.
+fn queues(components: &[&Component], memory: Option<u64>) -> Vec<Vec<Component>> {
+    let is_parallel = memory.is_some_and(|memory| memory >= MEMORY_FOR_PARALLEL);
+    let mut sorted = components.to_vec();
+    sorted.sort_by_key(|component| Reverse(component.cpu_seconds));
+    let mut queues: [Vec<Component>; 3] = Default::default();
+    let [go, kernels, others] = &mut queues;
+    for component in sorted {
+        match component.source {
+            Source::Go(_) if is_parallel => go.push(component.clone()),
+            Source::Kernel(_) if is_parallel => kernels.push(component.clone()),
+            _ => others.push(component.clone()),
+        }
     }
-}
-
-/// How many builds fit into `available` KiB; at least one.
-fn parallel_builds(available: Option<u64>) -> usize {
-    let fit = available.unwrap_or(0) / MEMORY_PER_BUILD;
-    usize::try_from(fit).unwrap_or(PARALLEL_MAX).clamp(1, PARALLEL_MAX)
+    queues.into_iter().filter(|queue| !queue.is_empty()).collect()
 }
 
 fn available_memory() -> Option<u64> {
@@ -140,34 +125,24 @@ mod tests {
     use super::*;
     use crate::profile::Profiles;
 
+    fn names(memory: Option<u64>) -> Vec<Vec<String>> {
+        let profiles = Profiles::load(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).unwrap();
+        let names = ["skeleton", "kubectl", "init", "kubernetes-server", "kernel-um"];
+        let components = names.map(|name| profiles.component(&name.parse().unwrap()).unwrap());
+        let queues = queues(&components, memory).into_iter();
+        queues.map(|queue| queue.iter().map(|component| component.name.to_string()).collect()).collect()
+    }
+
     #[test]
-    fn available_memory_limits_parallel_builds() {
-        assert_eq!(parallel_builds(None), 1);
-        assert_eq!(parallel_builds(Some(3 * 1024 * 1024)), 1);
-        assert_eq!(parallel_builds(Some(9 * 1024 * 1024)), 2);
-        assert_eq!(parallel_builds(Some(64 * 1024 * 1024)), 2);
+    fn each_compiler_has_a_queue_with_long_builds_first() {
+        let expected = [vec!["kubernetes-server", "kubectl"], vec!["kernel-um"], vec!["init", "skeleton"]];
+        assert_eq!(names(Some(9 * 1024 * 1024)), expected);
+    }
+
+    #[test]
+    fn with_little_memory_builds_run_one_after_another() {
+        assert_eq!(names(Some(3 * 1024 * 1024)).len(), 1);
+        assert_eq!(names(None).len(), 1);
         assert!(available_memory().is_some_and(|kib| kib > 0));
-    }
-
-    #[test]
-    fn builds_of_the_same_go_module_do_not_run_in_parallel_while_others_wait() {
-        let profiles = Profiles::load(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).unwrap();
-        let names = ["kubernetes-node", "kubernetes-server", "etcd", "kubectl"];
-        let waiting = names.map(|name| profiles.components[&name.parse::<ComponentName>().unwrap()].clone());
-        let mut queue = Queue { waiting: waiting.into(), modules: Vec::new() };
-        let first = queue.next().unwrap();
-        assert_eq!(queue.next().unwrap().name.as_str(), "etcd");
-        queue.finish(&first);
-        assert_eq!(queue.next().unwrap().name.as_str(), "kubernetes-server");
-        assert_eq!(queue.next().unwrap().name.as_str(), "kubectl", "rather than none");
-    }
-
-    #[test]
-    fn long_builds_start_before_short_ones() {
-        let profiles = Profiles::load(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).unwrap();
-        let order = ["kernel-um", "kubernetes-server", "http-echo", "init", "skeleton"];
-        let estimates =
-            order.map(|name| estimate(&profiles.components[&name.parse::<ComponentName>().unwrap()]));
-        assert!(estimates.is_sorted_by(|one, other| one > other), "{estimates:?}");
     }
 }

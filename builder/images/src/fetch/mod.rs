@@ -41,11 +41,23 @@ impl<'a> Sources<'a> {
 
 /// Downloads missing sources and tools.
 pub fn download(build: &BuildContext, sources: &Sources<'_>) -> Result<Summary> {
+    let summary = download_except_go(build, sources)?;
+    download_go(build, &sources.components)?;
+    Ok(summary)
+}
+
+/// Downloads the Go toolchain and modules, after [`download_except_go`].
+pub(crate) fn download_go(build: &BuildContext, components: &[&Component]) -> Result<()> {
+    let modules = golang::modules(components)?;
+    golang::fetch(build, &modules, golang::bootstrap_tools(build, &modules)?)
+}
+
+/// Downloads Debian packages and crates. Go's modules are most of the bytes, so other builds do not wait for them.
+pub(crate) fn download_except_go(build: &BuildContext, sources: &Sources<'_>) -> Result<Summary> {
     let BuildContext { lock, store, progress, options, .. } = build;
     let mut tools = sources.tools.clone();
     let modules = golang::modules(&sources.components)?;
-    let bootstrap = golang::bootstrap_tools(build, &modules)?;
-    tools.extend(bootstrap);
+    tools.extend(golang::bootstrap_tools(build, &modules)?);
     let downloads = packages::needed(lock, &sources.components, &tools)?;
     let summary = if downloads.iter().all(|download| store.has_blob(download.digest())) {
         progress.task("fetch", "packages", Amount::Unknown).finish(Outcome::FromStore);
@@ -55,7 +67,6 @@ pub fn download(build: &BuildContext, sources: &Sources<'_>) -> Result<Summary> 
         progress.note(&format!("Debian packages from {mirror}"));
         packages::download_packages(downloads, &mirror, store, progress)?
     };
-    golang::fetch(build, &modules, bootstrap)?;
     fetch_crates(build, &sources.components)?;
     Ok(summary)
 }
@@ -75,7 +86,7 @@ fn fetch_crates(build: &BuildContext, components: &[&Component]) -> Result<()> {
     let mut crates = BTreeSet::new();
     for component in components {
         if let Source::Cargo(source) = &component.source {
-            crates.extend(cargo::locked_crates(&profiles.root, &source.package)?);
+            crates.extend(cargo::locked_crates(&profiles.root, source)?);
         }
     }
     if crates.is_empty() {

@@ -17,6 +17,8 @@ pub struct Component {
     pub version: Option<String>,
     /// An SPDX expression.
     pub license: String,
+    /// CPU time of a first build, for the order of builds and the time that they announce.
+    pub cpu_seconds: u32,
     pub source: Source,
 }
 
@@ -195,7 +197,10 @@ pub struct CargoSource {
     /// Features besides the default ones.
     #[serde(default)]
     pub features: Vec<String>,
-    /// Directories of the repository that the package includes files from.
+    /// Other packages of the workspace, if the program contains their sources.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub carries: Vec<String>,
+    /// Other directories and files of the repository that the package reads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub include: Vec<PathBuf>,
     /// Sets `SLIPWAY_COMMIT` for the compiler.
@@ -320,6 +325,8 @@ struct RawComponent {
     description: String,
     version: Option<String>,
     license: String,
+    #[serde(default)]
+    cpu_seconds: u32,
     go: Option<Spanned<GoSource>>,
     deb: Option<Spanned<DebSource>>,
     kernel: Option<Spanned<KernelSource>>,
@@ -382,6 +389,7 @@ impl Component {
             description: raw.description,
             version: raw.version,
             license: raw.license,
+            cpu_seconds: raw.cpu_seconds,
             source,
         })
     }

@@ -18,10 +18,13 @@ use crate::sandbox::Sandbox;
 /// No symbols, and no build id, which would depend on paths.
 const LDFLAGS: &str = "-s -w -buildid=";
 
+/// The linker drops debug information, so the compiler need not make it.
+const GCFLAGS: &str = "-gcflags=all=-dwarf=false";
+
 pub(super) fn inputs(context: &BuildContext, component: &Component, source: &GoSource) -> Result<Inputs> {
     // Fails if the lock is older than go.sum.
     context.lock.component_packages(component)?;
-    let mut inputs = Inputs::new("go 1");
+    let mut inputs = Inputs::new("go 2");
     inputs.add("component.toml", super::described(&Source::Go(source.clone()))?);
     let go = context.lock.go.as_ref().context("the lock has no Go toolchain: run `slipway lock`")?;
     inputs.add("the Go toolchain", format!("{} {}", go.version, go.sum));
@@ -59,7 +62,7 @@ pub(super) fn build(
     let sandbox = sandbox(context, component, source, job)?;
     if let Some(package) = &source.prepare {
         sandbox
-            .run(&["/go-toolchain/bin/go", "run", "-trimpath", package], "/build/src", &job.log)
+            .run(&["/go-toolchain/bin/go", "run", "-trimpath", GCFLAGS, package], "/build/src", &job.log)
             .with_context(|| format!("running {package}"))?;
     }
     let mut outputs = Vec::new();
@@ -112,6 +115,9 @@ fn environment(cgo: bool) -> Vec<(&'static str, &'static str)> {
         ("GOWORK", "off"),
         ("GOENV", "off"),
         ("GOTELEMETRY", "off"),
+        // Compilers end soon, and collecting their garbage is a third of their work.
+        ("GOGC", "off"),
+        ("GOMEMLIMIT", "1536MiB"),
         ("GOOS", "linux"),
         ("GOARCH", "amd64"),
         ("GOAMD64", "v1"),
@@ -139,7 +145,7 @@ fn build_cache(context: &BuildContext, job: &Job) -> Result<PathBuf> {
 fn command(source: &GoSource, binary: &GoBinary, to: &str) -> Vec<String> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let mut command: Vec<String> =
-        ["/go-toolchain/bin/go", "build", "-trimpath", "-buildvcs=false"].map(str::to_owned).into();
+        ["/go-toolchain/bin/go", "build", "-trimpath", "-buildvcs=false", GCFLAGS].map(str::to_owned).into();
     command.push(format!("-p={processors}"));
     if !source.tags.is_empty() {
         command.push(format!("-tags={}", source.tags.join(",")));
@@ -189,6 +195,34 @@ mod tests {
             assert!(command.iter().any(|have| have == word), "{word}: {command:?}");
         }
         assert_eq!(command[command.len() - 3..], ["-o", "/out/binary-0", "./x"]);
+    }
+
+    /// Go compiles a package again if any of its dependencies has another version.
+    #[test]
+    fn modules_with_the_same_client_for_kubernetes_share_its_dependencies() {
+        let versions = |module: &str| {
+            let path = format!("{}/../../profiles/components/{module}/go.mod", env!("CARGO_MANIFEST_DIR"));
+            let text = fs::read_to_string(path).unwrap();
+            let required = text
+                .lines()
+                .filter(|line| !line.contains("=>"))
+                .filter_map(|line| line.trim().split_once(" v"));
+            let version = |rest: &str| rest.split(' ').next().unwrap().to_owned();
+            required
+                .map(|(name, rest)| (name.to_owned(), version(rest)))
+                .collect::<std::collections::BTreeMap<_, _>>()
+        };
+        // The client does not import these, so Kubernetes keeps its own versions.
+        let others = ["genproto", "grpc", "knftables", "logrus", "opentelemetry", "ttrpc", "winio"];
+        for pair in [["kubernetes", "flannel"], ["addons", "coredns"], ["addons", "volumes"]] {
+            let [first, second] = pair.map(versions);
+            assert!(first.contains_key("k8s.io/client-go") && second.contains_key("k8s.io/client-go"));
+            for (name, version) in
+                first.iter().filter(|(name, _)| !others.iter().any(|other| name.contains(other)))
+            {
+                assert_eq!(second.get(name).unwrap_or(version), version, "{name} in {pair:?}");
+            }
+        }
     }
 
     #[test]

@@ -141,7 +141,7 @@ fn add_component(
         }
         Source::Cargo(source) => {
             let id = found.add(container, package);
-            for locked in locked_crates(&profiles.root, &source.package)? {
+            for locked in locked_crates(&profiles.root, source)? {
                 found.add(&id, crate_package(&locked));
             }
             Ok(())

@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn test_dependencies_are_left_out() {
         let (_dir, workspace) = workspace();
-        let members = workspace.closure("init").unwrap();
+        let members = workspace.closure(&["init"]).unwrap();
         let labels: Vec<String> =
             closure(&workspace.lock, &members).unwrap().iter().map(LockedCrate::label).collect();
         assert_eq!(labels, ["libc-0.2.0", "nix-0.31.0", "serde-1.0.0"]);
@@ -277,7 +277,7 @@ mod tests {
     fn this_repository_s_lock_parses() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let workspace = Workspace::load(&root).unwrap();
-        let members = workspace.closure("init").unwrap();
+        let members = workspace.closure(&["init"]).unwrap();
         let crates = closure(&workspace.lock, &members).unwrap();
         assert!(crates.iter().any(|locked| locked.name == "nix"));
         assert!(crates.iter().all(|locked| locked.name != "proptest"), "a dependency of tests only");

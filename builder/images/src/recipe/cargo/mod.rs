@@ -32,9 +32,13 @@ const RUSTFLAGS: &str = "-C target-feature=+crt-static";
 const CARGO_CONFIG: &str = "[source.crates-io]\nreplace-with = \"locked\"\n\n[source.locked]\ndirectory = \"/crates\"\n\n[net]\noffline = true\n";
 
 /// The registry crates of a workspace package.
-pub fn locked_crates(root: &Path, package: &str) -> Result<Vec<crates::LockedCrate>> {
+pub fn locked_crates(root: &Path, source: &CargoSource) -> Result<Vec<crates::LockedCrate>> {
     let workspace = Workspace::load(root)?;
-    crates::closure(&workspace.lock, &workspace.closure(package)?)
+    crates::closure(&workspace.lock, &workspace.closure(&packages(source))?)
+}
+
+fn packages(source: &CargoSource) -> Vec<&str> {
+    std::iter::once(&source.package).chain(&source.carries).map(String::as_str).collect()
 }
 
 struct Parts {
@@ -45,12 +49,14 @@ struct Parts {
 impl Parts {
     fn of(context: &BuildContext, source: &CargoSource) -> Result<Self> {
         let workspace = Workspace::load(&context.profiles.root)?;
-        let members = workspace.closure(&source.package)?;
+        let members = workspace.closure(&packages(source))?;
         let crates = crates::closure(&workspace.lock, &members)?;
         let mut sources = workspace.sources(&members)?;
-        for directory in &source.include {
-            let included = sources::read(&context.profiles.root.join(directory), |_| true)?;
-            sources.extend(included.into_iter().map(|(path, text)| (directory.join(path), text)));
+        for top in &source.include {
+            for (path, text) in sources::read(&context.profiles.root.join(top), |_| true)? {
+                // The path is empty if `top` is a file.
+                sources.insert(top.iter().chain(&path).collect(), text);
+            }
         }
         Ok(Self { sources, crates })
     }

@@ -53,10 +53,10 @@ impl Workspace {
         Ok(Self { root: root.to_owned(), manifest, lock, members })
     }
 
-    /// A package and its dependencies among the members, sorted by name.
-    pub fn closure(&self, package: &str) -> Result<Vec<&Member>> {
+    /// Packages and their dependencies among the members, sorted by name.
+    pub fn closure(&self, packages: &[&str]) -> Result<Vec<&Member>> {
         let mut found = BTreeMap::new();
-        let mut open = vec![package.to_owned()];
+        let mut open: Vec<String> = packages.iter().map(|name| (*name).to_owned()).collect();
         while let Some(name) = open.pop() {
             if found.contains_key(&name) {
                 continue;
@@ -190,15 +190,15 @@ mod tests {
     fn a_closure_has_only_the_members_that_a_package_depends_on() {
         let (_dir, workspace) = workspace();
         let names: Vec<&str> =
-            workspace.closure("init").unwrap().iter().map(|member| member.name.as_str()).collect();
+            workspace.closure(&["init"]).unwrap().iter().map(|member| member.name.as_str()).collect();
         assert_eq!(names, ["init", "machine-config"]);
-        assert!(workspace.closure("none").is_err());
+        assert!(workspace.closure(&["none"]).is_err());
     }
 
     #[test]
     fn sources_leave_out_tests_and_nested_packages() {
         let (_dir, workspace) = workspace();
-        let sources = workspace.sources(&workspace.closure("init").unwrap()).unwrap();
+        let sources = workspace.sources(&workspace.closure(&["init"]).unwrap()).unwrap();
         let paths: Vec<&str> = sources.keys().map(|path| path.to_str().unwrap()).collect();
         let all = [
             "Cargo.lock",
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn manifests_name_only_present_members_and_used_dependencies() {
         let (_dir, workspace) = workspace();
-        let sources = workspace.sources(&workspace.closure("init").unwrap()).unwrap();
+        let sources = workspace.sources(&workspace.closure(&["init"]).unwrap()).unwrap();
         let manifest = |path: &str| -> Table {
             std::str::from_utf8(&sources[Path::new(path)]).unwrap().parse().unwrap()
         };

@@ -18,6 +18,12 @@ use crate::sandbox::Sandbox;
 
 pub mod config;
 
+/// The compiler of the kernel's files.
+const COMPILER: &str = include_str!("precompiled-cc.sh");
+
+/// Lets other builds go first, because this one can use all cores until its end. Some hosts schedule by session.
+const LOW_PRIORITY: &str = "{ echo 10 >/proc/self/autogroup; } 2>/dev/null; exec nice \"$@\"";
+
 /// Constants that the kernel would take from the clock and the host. The time is [`crate::sandbox::SOURCE_DATE_EPOCH`].
 const SAYS: [(&str, &str); 4] = [
     ("KBUILD_BUILD_TIMESTAMP", "Tue Nov 14 22:13:20 UTC 2023"),
@@ -42,6 +48,7 @@ const NOT_UNPACKED: [&str; 8] = [
 pub(super) fn inputs(context: &BuildContext, component: &Component, source: &KernelSource) -> Result<Inputs> {
     let mut inputs = Inputs::new("kernel 1");
     inputs.add("component.toml", super::described(&Source::Kernel(source.clone()))?);
+    inputs.add("the compiler's script", COMPILER);
     let package = source_package(context, component, source)?;
     inputs.add_digest(format!("source package {}", package.name), package.sha256);
     for (name, text) in fragments(context, source)? {
@@ -125,13 +132,15 @@ impl Kernel<'_> {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let (arch, jobs) = (format!("ARCH={}", self.source.arch.as_str()), format!("-j{processors}"));
         let mut command =
-            vec!["make", "-C", "/build/src", "O=/build/obj", &arch, &jobs, "HOSTCC=gcc", "CC=gcc"];
+            vec!["sh", "-c", LOW_PRIORITY, "sh", "make", "-C", "/build/src", "O=/build/obj", &arch, &jobs];
+        command.extend(["HOSTCC=gcc", "CC=bash /build/cc.sh"]);
         command.extend(more);
         self.step(&command)
     }
 
     fn configure(&self, fragments: &[(String, String)]) -> Result<()> {
         let all: Vec<&str> = fragments.iter().map(|(_, text)| text.as_str()).collect();
+        self.write("cc.sh", COMPILER)?;
         self.write("fragments.config", &all.join("\n"))?;
         self.make(&["KCONFIG_ALLCONFIG=/build/fragments.config", "allnoconfig"])
             .context("configuring the kernel")?;

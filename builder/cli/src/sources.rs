@@ -1,0 +1,70 @@
+//! The profiles and sources that this program carries, for builds outside a checkout. `build.rs` lists them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use images::store::{Area, Entry, KeyHasher, Store};
+
+/// Contents by their path in the checkout.
+static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/sources.rs"));
+
+/// The files below `directory`, by their path in it.
+pub fn below(directory: &str) -> impl Iterator<Item = (&'static Path, &'static [u8])> {
+    FILES
+        .iter()
+        .filter_map(move |(path, bytes)| Some((Path::new(path).strip_prefix(directory).ok()?, *bytes)))
+}
+
+/// Returns a directory of the store that has the files.
+pub fn unpack(store: &Store) -> Result<PathBuf> {
+    let key = FILES.iter().fold(KeyHasher::new("sources 1"), |key, (path, bytes)| key.field(path, bytes));
+    let writer = match store.entry(Area::Trees, &key.finish(), || ())? {
+        Entry::Ready(directory) => return Ok(directory),
+        Entry::Vacant(writer) => writer,
+    };
+    for (path, bytes) in FILES {
+        let path = writer.directory().join(path);
+        fs::create_dir_all(path.parent().unwrap_or(&path))
+            .and_then(|()| fs::write(&path, bytes))
+            .with_context(|| format!("unpacking Slipway's sources to {}", path.display()))?;
+    }
+    writer.commit()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use images::profile::Profiles;
+    use images::recipe::cargo::workspace::Workspace;
+
+    use super::*;
+
+    fn unpacked() -> (tempfile::TempDir, PathBuf) {
+        let store = tempfile::tempdir().unwrap();
+        let root = unpack(&Store::open(store.path()).unwrap()).unwrap();
+        (store, root)
+    }
+
+    #[test]
+    fn programs_of_images_have_the_same_sources_as_in_the_checkout() {
+        let (_store, root) = unpacked();
+        let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let [ours, theirs] = [&root, &checkout].map(|root| {
+            let workspace = Workspace::load(root).unwrap();
+            let sources = workspace.sources(&workspace.closure(&["init", "pause"]).unwrap()).unwrap();
+            (sources, Profiles::load(root).unwrap().components.into_keys().collect::<Vec<_>>())
+        });
+        assert!(ours == theirs);
+    }
+
+    #[test]
+    fn cargo_reads_the_workspace() {
+        let (_store, root) = unpacked();
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(["metadata", "--no-deps", "--offline", "--format-version=1"]).current_dir(root);
+        let output = cargo.output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
