@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
-use e2e::scanner::{Answer, Host, Scanner};
+use e2e::scanner::{Answer, Host, Scanner, switch_port};
 use e2e::{cli, wait};
 use lab::Mac;
 use libtest_mimic::Trial;
@@ -59,7 +59,9 @@ fn own_kubelet(shared: &Shared) -> Result<()> {
 fn scan(shared: &Shared) -> Result<()> {
     let lab = shared.cluster.lab();
     shared.cluster.apply(SERVICE)?;
-    let card = switch_port(lab)?;
+    let status: Value = serde_json::from_str(&cli::run(["lab", "status", lab, "--json"])?)
+        .context("reading slipway lab status")?;
+    let card = switch_port(&status, STOPPED)?;
     shared.cluster.power("kill", STOPPED)?;
     let outcome = scan_all(&card);
     shared.cluster.power("start", STOPPED)?;
@@ -73,19 +75,6 @@ fn scan(shared: &Shared) -> Result<()> {
     let differences = outcome?;
     ensure!(differences.is_empty(), "differences from docs/ports.md:\n{}", differences.join("\n"));
     Ok(())
-}
-
-/// The socket of the stopped machine's port of the switch.
-fn switch_port(lab: &str) -> Result<PathBuf> {
-    let status: Value = serde_json::from_str(&cli::run(["lab", "status", lab, "--json"])?)
-        .context("reading slipway lab status")?;
-    let directory = status["directory"].as_str().context("slipway lab status prints no directory")?;
-    let file = Path::new(directory).join("running.json");
-    let text = std::fs::read(&file).with_context(|| format!("reading {}", file.display()))?;
-    let running: Value =
-        serde_json::from_slice(&text).with_context(|| format!("reading {}", file.display()))?;
-    let sockets = running["run"].as_str().with_context(|| format!("{} names no sockets", file.display()))?;
-    Ok(Path::new(sockets).join(STOPPED).join("net"))
 }
 
 fn scan_all(card: &Path) -> Result<Vec<String>> {

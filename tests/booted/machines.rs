@@ -1,5 +1,5 @@
-//! Boots machines by firmware under QEMU, as real machines do, and one by the lab's boot loader. `docs/boot-paths.md`
-//! lists what each test covers.
+//! Boots machines by firmware under QEMU, as real machines do, and one by the lab's boot loader. `docs/compatibility.md`
+//! lists what the tests cover.
 //!
 //! Most boot a load balancer, the smallest role.
 

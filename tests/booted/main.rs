@@ -6,6 +6,7 @@ mod bad_upgrade;
 mod cluster;
 mod company;
 mod dashboard;
+mod docs;
 mod earlier_release;
 mod etcd;
 mod firewall;
@@ -82,6 +83,7 @@ fn main() -> ExitCode {
             workloads::trials(),
             sites::trials(),
             company::trials(),
+            docs::trials(),
             vec![three::trial(), stacked::trial(), earlier_release::trial()],
         ]
         .into_iter()

@@ -105,8 +105,8 @@ fn upgrades() -> Result<()> {
 /// Copies what a build needs, so that a test can change it.
 pub fn copy_checkout(to: &Path) -> Result<()> {
     fs::create_dir(to).context("copying the checkout")?;
-    for part in ["Cargo.toml", "Cargo.lock", "builder", "init", "kernel-config", "profiles", "qemu", "tests"]
-    {
+    let files = ["Cargo.toml", "Cargo.lock", "rust-toolchain.toml"];
+    for part in files.into_iter().chain(["builder", "init", "kernel-config", "profiles", "qemu", "tests"]) {
         copy(&cli::root().join(part), to)?;
     }
     Ok(())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -14,6 +14,7 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockType, UnixAddr, connect, recv, send, setsockopt, socket,
 };
 use nix::sys::time::TimeVal;
+use serde_json::Value;
 
 const ATTEMPTS: u16 = 20;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,6 +39,17 @@ pub struct Scanner {
     card: OwnedFd,
     mac: Mac,
     port: u16,
+}
+
+/// The socket of a machine's port of the switch. `status` is from `slipway lab status --json`.
+pub fn switch_port(status: &Value, machine: &str) -> Result<PathBuf> {
+    let directory = status["directory"].as_str().context("slipway lab status prints no directory")?;
+    let file = Path::new(directory).join("running.json");
+    let text = std::fs::read(&file).with_context(|| format!("reading {}", file.display()))?;
+    let running: Value =
+        serde_json::from_slice(&text).with_context(|| format!("reading {}", file.display()))?;
+    let sockets = running["run"].as_str().with_context(|| format!("{} names no sockets", file.display()))?;
+    Ok(Path::new(sockets).join(machine).join("net"))
 }
 
 impl Scanner {

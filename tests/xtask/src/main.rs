@@ -4,11 +4,12 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 
 mod bench;
-mod browser;
 mod check;
 mod conformance;
 mod counts;
+mod debian;
 mod demo;
+mod docker_archive;
 mod fuzz;
 mod mutants;
 mod release;
@@ -36,7 +37,7 @@ enum Task {
     Test(test::Args),
     /// Build images, boot four machines and send a request to a pod
     Demo(demo::Args),
-    /// Make the files of a release: images, archives, checksums, signature and SBOMs
+    /// Make the files of a release: images, archives, a Debian package, checksums, signature and SBOMs
     Release(release::Args),
     /// Build every image a second time in other surroundings, and compare the bytes
     Repro(repro::Args),

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 
 use crate::counts::Counts;
 use crate::run::{build_slipway_for_tests, cargo_test, count_tests, loud, slipway, slipway_path};
-use crate::{browser, check, conformance, release, repro};
+use crate::{check, conformance, debian, release, repro};
 
 /// The roles of a highly available cluster.
 pub const ROLES: [&str; 4] = ["lb", "etcd", "control-plane", "worker"];
@@ -73,8 +73,9 @@ pub fn run(args: &Args) -> Result<()> {
     if args.full {
         loud(&mut slipway(&["build", "single", "--artifact", "disk"])?)?;
     }
-    if drivers.contains(&Driver::Uml) {
-        browser::install()?;
+    // The lock file does not name Chromium, because Debian's archive removes each version after some weeks.
+    if drivers.contains(&Driver::Uml) && !debian::install("chromium")? {
+        eprintln!("xtask: tests with a browser are skipped: install chromium");
     }
     if args.filter.is_none() {
         counts += repro::run(&repro::Args::one_role())?;

@@ -73,7 +73,7 @@ const DEPENDENCIES: [(&str, &[&str]); 23] = [
     ("lab", &[]),
     ("e2e", &["image-format", "lab", "machine-config"]),
     ("fuzz", &["agents", "apid", "logd", "machine-config", "node-api", "node-common", "serve", "supervisor"]),
-    ("xtask", &["image-format", "machine-config", "trust"]),
+    ("xtask", &["e2e", "image-format", "lab", "machine-config", "trust"]),
 ];
 
 /// Of the packages on machines, only node-sys may use these crates.

@@ -57,12 +57,17 @@ fn memory(lab: &str) -> Result<Value> {
     let mut found = serde_json::Map::new();
     for machine in cluster["machines"].as_array().into_iter().flatten() {
         let name = machine["machine"].as_str().or(machine["name"].as_str()).unwrap_or_default();
-        let status = json_of(&["status", "--node", &format!("{lab}/{name}")])?;
-        let memory = &status[0]["reply"]["memory"];
-        let bytes = |field: &str| memory[field].as_u64().with_context(|| format!("no {field} in {status}"));
-        found.insert(name.to_owned(), json!((bytes("total_bytes")? - bytes("available_bytes")?) >> 20));
+        found.insert(name.to_owned(), json!(used_mib(lab, name)?));
     }
     Ok(Value::Object(found))
+}
+
+/// A machine's memory, less what is available.
+pub(super) fn used_mib(lab: &str, machine: &str) -> Result<u64> {
+    let status = json_of(&["status", "--node", &format!("{lab}/{machine}")])?;
+    let memory = &status[0]["reply"]["memory"];
+    let bytes = |field: &str| memory[field].as_u64().with_context(|| format!("no {field} in {status}"));
+    Ok((bytes("total_bytes")? - bytes("available_bytes")?) >> 20)
 }
 
 /// Seconds of a build without changes, and of one after a service file has changed.

@@ -11,11 +11,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::images::Builds;
 use super::{Seconds, measure};
+use crate::debian::{KEYRING, RELEASE, mirror};
 use crate::run::{loud, target_dir};
 
-/// The release of Slipway's Debian packages. Older ones have no mkosi that builds disk images without loop devices.
-const RELEASE: &str = "trixie";
-const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// A file of the image that the last build changes.
 const CHANGED_FILE: &str = "mkosi.extra/etc/motd";
 
@@ -60,17 +58,6 @@ pub fn build() -> Result<(Builds, PathBuf)> {
     mkosi.write(CHANGED_FILE, "second\n")?;
     let file_changed = mkosi.build(&["-f"])?;
     Ok((Builds { cold, unchanged, file_changed }, mkosi.directory.join("image.raw")))
-}
-
-/// The first mirror of Debian in apt's sources.
-fn mirror() -> Result<String> {
-    let output = Command::new("apt-get")
-        .args(["indextargets", "--format", "$(REPO_URI)", "Created-By: Packages", "Origin: Debian"])
-        .output()
-        .context("running apt-get, which mkosi needs")?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let mirror = text.lines().next().context("apt's sources have no mirror of Debian")?;
-    Ok(mirror.trim_end_matches('/').to_owned())
 }
 
 impl Mkosi {

@@ -16,6 +16,7 @@ use crate::run::{build_slipway_for_tests, loud, root, slipway};
 mod boot;
 mod ha;
 mod images;
+mod kubeadm;
 mod mkosi;
 
 #[derive(Debug, clap::Args)]
@@ -32,6 +33,8 @@ enum What {
     Images(images::Args),
     /// Break a highly available cluster in every way, and measure how long clients notice
     Ha(ha::Args),
+    /// Compare with Debian machines that kubeadm joins, in the same lab. Needs root
+    Kubeadm(kubeadm::Args),
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -40,6 +43,7 @@ pub fn run(args: &Args) -> Result<()> {
         What::Boot(args) => boot::run(args),
         What::Images(args) => images::run(args),
         What::Ha(args) => ha::run(args),
+        What::Kubeadm(args) => kubeadm::run(args),
     }
 }
 

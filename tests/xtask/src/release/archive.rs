@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// The directory of all files in an archive.
-const TOP: &str = "slipway";
 /// Roles have most of their files in common. In a window of 2^29 bytes they are compressed once; `zstd --long=29` unpacks
 /// such archives.
 const WINDOW_LOG: u32 = 29;
@@ -16,15 +14,26 @@ const LEVEL: i32 = 9;
 
 pub struct Archive {
     path: PathBuf,
+    /// The directory of all files in the archive.
+    top: &'static str,
     tar: tar::Builder<zstd::Encoder<'static, BufWriter<File>>>,
 }
 
 impl Archive {
     pub fn create(path: &Path) -> Result<Self> {
+        Self::new(path, "slipway", WINDOW_LOG)
+    }
+
+    /// A part of a Debian package. dpkg refuses larger windows.
+    pub fn for_dpkg(path: &Path) -> Result<Self> {
+        Self::new(path, "", 27)
+    }
+
+    fn new(path: &Path, top: &'static str, window_log: u32) -> Result<Self> {
         let attempt = || {
             let file = BufWriter::new(File::create(path)?);
             let mut encoder = zstd::Encoder::new(file, LEVEL)?;
-            encoder.window_log(WINDOW_LOG)?;
+            encoder.window_log(window_log)?;
             encoder.long_distance_matching(true)?;
             encoder.include_checksum(true)?;
             Ok::<_, std::io::Error>(encoder)
@@ -33,12 +42,12 @@ impl Archive {
         tar.mode(tar::HeaderMode::Deterministic);
         // Holes depend on the file system.
         tar.sparse(false);
-        Ok(Self { path: path.to_owned(), tar })
+        Ok(Self { path: path.to_owned(), top, tar })
     }
 
     pub fn add(&mut self, name: &str, file: &Path) -> Result<()> {
         self.tar
-            .append_path_with_name(file, Path::new(TOP).join(name))
+            .append_path_with_name(file, Path::new(self.top).join(name))
             .with_context(|| format!("adding {} to {}", file.display(), self.path.display()))
     }
 
@@ -51,12 +60,12 @@ impl Archive {
         header.set_gid(0);
         header.set_mtime(tar::DETERMINISTIC_TIMESTAMP);
         self.tar
-            .append_link(&mut header, Path::new(TOP).join(name), target)
+            .append_link(&mut header, Path::new(self.top).join(name), target)
             .with_context(|| format!("adding the link {name} to {}", self.path.display()))
     }
 
     pub fn finish(self) -> Result<()> {
-        let Self { path, tar } = self;
+        let Self { path, tar, .. } = self;
         tar.into_inner()
             .and_then(zstd::Encoder::finish)
             .and_then(|mut file| file.flush())

@@ -1,26 +1,73 @@
-//! Runs the commands of docs/ci.md as an unprivileged user, in a container with a shell, curl, tar and zstd.
+//! Runs the commands of the docs with a release, in containers. Labs run as an unprivileged user.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use image_format::Digest;
-use serde_json::json;
 
 use crate::counts::Counts;
 use crate::repro::remove_tree;
 use crate::repro::second_build::{self, BuildUser, Surroundings};
 use crate::run::{component, target_dir};
+use crate::{debian, docker_archive};
 
-const DOCUMENT: &str = include_str!("../../../../docs/ci.md");
+const CI: &str = include_str!("../../../../docs/ci.md");
+const INSTALL: &str = include_str!("../../../../docs/install.md");
 
 /// A detached lab would outlive a failed test.
 const ON_FAILURE: &str = "trap 'slipway lab status; slipway lab down' ERR";
+/// Manual pages and completions are where their programs look for them.
+const PACKAGE_CHECKS: &str = "man slipway-lab-up | grep -e --topology
+source /usr/share/bash-completion/completions/slipway && complete -p slipway
+test -z \"$(dpkg --verify slipway)\"";
 
-pub fn run(release: &Path) -> Result<Counts> {
+/// The container has only a shell and the programs of `e2e-userland`.
+pub fn with_archive(release: &Path) -> Result<Counts> {
     let root = target_dir().join("release-container");
     remove_tree(&root)?;
+    make_directories(&root)?;
+    for name in ["bin", "lib", "lib64", "sbin"] {
+        symlink(Path::new("usr").join(name), root.join(name)).with_context(|| format!("linking {name}"))?;
+    }
+    let layer = docker_archive::layer(&[component("http-echo")?], &[])?;
+    let image = docker_archive::image(&layer, "/http-echo", &["my-image:latest"])?;
+    fs::write(root.join("home/my-image.tar"), image).context("writing an image")?;
+    let inputs =
+        vec![(component("e2e-userland")?.join("usr"), "usr".into()), (release.to_owned(), "release".into())];
+    let container = Container { root, inputs };
+    let outcome =
+        [commands(CI, "# A Kubernetes")?, commands(INSTALL, "## Archive")?].iter().try_for_each(|commands| {
+            container.run(BuildUser::available(), "/home", &format!("{ON_FAILURE}\n{commands}"))
+        });
+    container.finish(outcome)
+}
+
+/// The container is a new, minimal Debian.
+pub fn with_package(release: &Path) -> Result<Counts> {
+    if !debian::install("mmdebstrap")? || BuildUser::available() != BuildUser::Another {
+        println!("release: the test of the Debian package is skipped: it needs root and mmdebstrap");
+        return Ok(Counts { skipped: 1, ..Counts::default() });
+    }
+    let root = target_dir().join("release-debian");
+    debian::bootstrap(&root, &["man-db", "minisign"])?;
+    make_directories(&root)?;
+    let container = Container { root, inputs: vec![(release.to_owned(), "release".into())] };
+    let (verify, install) = (commands(INSTALL, "## Verify")?, commands(INSTALL, "## Debian package")?);
+    let (as_root, as_user): (Vec<&str>, Vec<&str>) =
+        install.lines().partition(|line| line.starts_with("sudo "));
+    let as_root = as_root.join("\n").replace("sudo ", "");
+    let steps = [
+        (BuildUser::Same, "/release", format!("{verify}\n{as_root}")),
+        (BuildUser::Another, "/home", format!("{ON_FAILURE}\n{}\n{PACKAGE_CHECKS}", as_user.join("\n"))),
+        (BuildUser::Same, "/", "apt-get purge --yes slipway; test ! -e /usr/lib/slipway".to_owned()),
+    ];
+    let outcome =
+        steps.iter().try_for_each(|(user, directory, commands)| container.run(*user, directory, commands));
+    container.finish(outcome)
+}
+
+fn make_directories(root: &Path) -> Result<()> {
     for name in ["dev", "home", "proc", "release", "tmp", "usr"] {
         fs::create_dir_all(root.join(name)).with_context(|| format!("creating {}", root.display()))?;
     }
@@ -28,68 +75,48 @@ pub fn run(release: &Path) -> Result<Counts> {
         let everybody = fs::Permissions::from_mode(0o777);
         fs::set_permissions(root.join(name), everybody).with_context(|| format!("opening {name} for all"))?;
     }
-    for name in ["bin", "lib", "lib64", "sbin"] {
-        symlink(Path::new("usr").join(name), root.join(name)).with_context(|| format!("linking {name}"))?;
-    }
-    let program = component("http-echo")?.join("http-echo");
-    fs::write(root.join("home/my-image.tar"), image(&program)?).context("writing an image")?;
-    let commands = commands(DOCUMENT).context("docs/ci.md has no shell commands")?;
-    let shell = ["/usr/bin/bash", "-e", "-x", "-o", "pipefail", "-c"].map(str::to_owned);
-    let outcome = second_build::run(&Surroundings {
-        root: root.clone(),
-        is_container: true,
-        inputs: vec![
-            (component("e2e-userland")?.join("usr"), PathBuf::from("usr")),
-            (release.to_owned(), PathBuf::from("release")),
-        ],
-        user: BuildUser::available(),
-        umask: 0o022,
-        environment: [("HOME", "/home"), ("PATH", "/usr/bin"), ("RELEASE", "file:///release")]
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .into(),
-        directory: "/home".into(),
-        command: [&shell[..], &[format!("{ON_FAILURE}\n{commands}")]].concat(),
-    });
-    if let Err(error) = &outcome {
-        println!("release: the commands of docs/ci.md failed in {}: {error:#}", root.display());
-    }
-    Ok(Counts::of(outcome.is_ok()))
+    Ok(())
 }
 
-/// The first block of shell commands.
-fn commands(document: &str) -> Option<&str> {
-    let (_, rest) = document.split_once("```sh\n")?;
-    Some(rest.split_once("```")?.0)
+struct Container {
+    root: PathBuf,
+    inputs: Vec<(PathBuf, PathBuf)>,
 }
 
-/// An archive as `docker save` writes it, with an image of one static program.
-fn image(program: &Path) -> Result<Vec<u8>> {
-    let program = fs::read(program).with_context(|| format!("reading {}", program.display()))?;
-    let layer = archive(&[("app", &program)])?;
-    let config = json!({
-        "architecture": "amd64",
-        "os": "linux",
-        "config": { "Entrypoint": ["/app"] },
-        "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{}", Digest::of(&layer))] },
-    });
-    let manifest =
-        json!([{ "Config": "config.json", "RepoTags": ["my-image:latest"], "Layers": ["layer.tar"] }]);
-    archive(&[
-        ("config.json", config.to_string().as_bytes()),
-        ("layer.tar", &layer),
-        ("manifest.json", manifest.to_string().as_bytes()),
-    ])
-}
-
-fn archive(files: &[(&str, &[u8])]) -> Result<Vec<u8>> {
-    let mut archive = tar::Builder::new(Vec::new());
-    for (name, bytes) in files {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(bytes.len() as u64);
-        header.set_mode(0o755);
-        archive.append_data(&mut header, name, *bytes).with_context(|| format!("archiving {name}"))?;
+impl Container {
+    fn run(&self, user: BuildUser, directory: &str, commands: &str) -> Result<()> {
+        second_build::run(&Surroundings {
+            root: self.root.clone(),
+            is_container: true,
+            inputs: self.inputs.clone(),
+            user,
+            umask: 0o022,
+            environment: [("HOME", "/home"), ("PATH", "/usr/sbin:/usr/bin"), ("RELEASE", "file:///release")]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
+            directory: directory.into(),
+            command: ["/usr/bin/bash", "-e", "-x", "-o", "pipefail", "-c", commands]
+                .map(str::to_owned)
+                .into(),
+        })
     }
-    archive.into_inner().context("writing an archive")
+
+    /// Keeps the files of a failed test.
+    fn finish(self, outcome: Result<()>) -> Result<Counts> {
+        match &outcome {
+            Ok(()) => remove_tree(&self.root)?,
+            Err(error) => {
+                println!("release: commands of the docs failed in {}: {error:#}", self.root.display())
+            }
+        }
+        Ok(Counts::of(outcome.is_ok()))
+    }
+}
+
+/// The first block of shell commands below a heading.
+fn commands<'a>(document: &'a str, heading: &str) -> Result<&'a str> {
+    let block = || Some(document.split_once(heading)?.1.split_once("```sh\n")?.1.split_once("```")?.0);
+    block().with_context(|| format!("the docs have no commands below {heading:?}"))
 }
 
 #[cfg(test)]
@@ -99,11 +126,11 @@ mod tests {
     #[test]
     fn each_ci_system_runs_the_tested_commands() {
         let examples: Vec<&str> =
-            DOCUMENT.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+            CI.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
         assert_eq!(examples.len(), 2);
         for example in examples {
             let lines: Vec<&str> = example.lines().map(|line| line.trim().trim_start_matches("- ")).collect();
-            for command in commands(DOCUMENT).unwrap().lines() {
+            for command in commands(CI, "# A Kubernetes").unwrap().lines() {
                 assert!(lines.contains(&command), "{command:?} is missing in:\n{example}");
             }
         }

@@ -15,6 +15,7 @@ use archive::Archive;
 
 mod archive;
 mod container;
+mod package;
 mod signature;
 
 /// The larger ones last: each role is compressed as the difference to the roles before.
@@ -26,7 +27,7 @@ const SUMS: &str = "SHA256SUMS";
 
 /// Paths in the archive for labs, and in the checkout.
 const DOCUMENTS: [(&str, &str); 10] = [
-    ("README.md", "docs/release.md"),
+    ("README.md", "docs/install.md"),
     ("ci.md", "docs/ci.md"),
     ("LICENSE", "LICENSE"),
     ("LICENSE-APACHE", "LICENSE-APACHE"),
@@ -43,14 +44,14 @@ pub struct Args {
     /// Create the release key without a passphrase, if there is none yet
     #[arg(long)]
     no_passphrase: bool,
-    /// Only run the commands of docs/ci.md, with a new archive for labs in a container
+    /// Only test a new archive for labs and a new Debian package, each in a container
     #[arg(long)]
     test: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     if args.test {
-        ensure!(test()?.failed == 0, "the commands of docs/ci.md failed");
+        ensure!(test()?.failed == 0, "the test of the release failed");
         return Ok(());
     }
     // Before the builds, which take long.
@@ -61,6 +62,7 @@ pub fn run(args: &Args) -> Result<()> {
     let release = root().join("out/release");
     make_empty(&release)?;
     write_lab(&images, &release.join("slipway.tar.zst"))?;
+    package::write(&images, &release)?;
     write_network_boot(&images, &release.join("slipway-network-boot.tar.zst"))?;
     write_updates(&images, &release.join("slipway-updates.tar.zst"))?;
     for role in ROLES {
@@ -73,21 +75,30 @@ pub fn run(args: &Args) -> Result<()> {
         let name = format!("{component}.spdx.json");
         copy(&images.join(directory).join(&name), &release.join(&name))?;
     }
-    let sums = checksums(&release)?;
-    write(&release.join(SUMS), &sums)?;
-    write(&release.join(format!("{SUMS}.minisig")), &key.sign(&sums)?)?;
-    write(&release.join("slipway.pub"), &key.public)?;
-    println!("{sums}\nThe release is in {}", release.display());
+    println!("{}\nThe release is in {}", sign(&release, &key)?, release.display());
     Ok(())
 }
 
-/// Runs the commands of docs/ci.md with a new release, in a container.
+/// Runs the commands of docs/ci.md and docs/install.md with a new release, in containers.
 pub fn test() -> Result<Counts> {
     let images = build(&[])?;
-    let release = target_dir().join("release-test");
+    let (release, keys) = (target_dir().join("release-test"), target_dir().join("release-test-key"));
     make_empty(&release)?;
     write_lab(&images, &release.join("slipway.tar.zst"))?;
-    container::run(&release)
+    package::write(&images, &release)?;
+    sign(&release, &signature::in_directory(&keys, None, true)?)?;
+    let mut counts = container::with_archive(&release)?;
+    counts += container::with_package(&release)?;
+    Ok(counts)
+}
+
+/// Writes and returns the checksums of a release.
+fn sign(release: &Path, key: &signature::ReleaseKey) -> Result<String> {
+    let sums = checksums(release)?;
+    write(&release.join(SUMS), &sums)?;
+    write(&release.join(format!("{SUMS}.minisig")), &key.sign(&sums)?)?;
+    write(&release.join("slipway.pub"), &key.public)?;
+    Ok(sums)
 }
 
 /// Builds all images into a directory of its own: other images trust the keys of this user.
@@ -107,15 +118,19 @@ fn write_lab(images: &Path, path: &Path) -> Result<()> {
     for (name, from) in DOCUMENTS {
         archive.add(name, &root().join(from))?;
     }
-    let shared = ["kernel/linux-um", "kernel/vmlinuz", "tools/kubectl"].map(str::to_owned);
-    let mut files = Vec::from(shared);
-    for role in ROLES {
-        files.extend(lab_files(images, role)?.map(|name| format!("{role}/{name}")));
-    }
-    for name in files {
+    for name in lab_images(images)? {
         archive.add(&format!("images/{name}"), &images.join(&name))?;
     }
     archive.finish()
+}
+
+/// The files below `images` that labs need.
+fn lab_images(images: &Path) -> Result<Vec<String>> {
+    let mut files = Vec::from(["kernel/linux-um", "kernel/vmlinuz", "tools/kubectl"].map(str::to_owned));
+    for role in ROLES {
+        files.extend(lab_files(images, role)?.map(|name| format!("{role}/{name}")));
+    }
+    Ok(files)
 }
 
 /// The files of a role that boot without firmware.

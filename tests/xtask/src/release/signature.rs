@@ -27,7 +27,7 @@ pub fn key(no_passphrase: bool) -> Result<ReleaseKey> {
     in_directory(&key_directory()?.with_file_name("release"), passphrase, no_passphrase)
 }
 
-fn in_directory(directory: &Path, passphrase: Option<String>, no_passphrase: bool) -> Result<ReleaseKey> {
+pub fn in_directory(directory: &Path, passphrase: Option<String>, no_passphrase: bool) -> Result<ReleaseKey> {
     let (secret, public) = (directory.join("release.key"), directory.join("release.pub"));
     if !secret.exists() {
         if passphrase.is_none() && !no_passphrase {

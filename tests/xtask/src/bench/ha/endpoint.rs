@@ -82,6 +82,13 @@ impl Endpoint {
         Agent::with_parts(config.build(), DefaultConnector::default(), self.forward)
     }
 
+    pub fn get(&self, path: &str) -> Result<Value> {
+        let url = format!("{}{path}", self.url);
+        let text = self.agent().get(&url).call().and_then(|mut response| response.body_mut().read_to_vec());
+        serde_json::from_slice(&text.with_context(|| format!("reading {url}"))?)
+            .with_context(|| format!("parsing {url}"))
+    }
+
     /// Creates an object, unless it exists, and returns its URL.
     pub fn create(&self, path: &str, name: &str, object: &Value) -> Result<String> {
         let all = format!("{}{path}", self.url);

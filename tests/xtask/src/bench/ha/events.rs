@@ -1,11 +1,14 @@
 //! The failures to measure, and the commands that cause them.
 
+use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use e2e::wait;
 use serde_json::Value;
 
+use super::endpoint::Endpoint;
 use crate::bench::boot::json_of;
 use crate::run::{quiet, slipway};
 
@@ -95,7 +98,7 @@ pub static EVENTS_OF_THREE: [Event; 10] = [
     EVENTS[14],
 ];
 
-/// A running lab with the machines of the topology `ha` or `three`.
+/// A running lab whose machines have names as in the topology `ha` or `three`.
 #[derive(Debug)]
 pub struct Lab {
     pub name: String,
@@ -104,6 +107,13 @@ pub struct Lab {
 impl Lab {
     pub fn status(&self) -> Result<Value> {
         json_of(&["lab", "status", &self.name])
+    }
+
+    pub fn endpoint(&self) -> Result<Endpoint> {
+        let status = self.status()?;
+        Endpoint::from_kubeconfig(Path::new(
+            status["kubeconfig"].as_str().context("the lab has no kubeconfig")?,
+        ))
     }
 
     /// Machines by name prefix.
@@ -146,7 +156,7 @@ impl Lab {
         }
     }
 
-    fn machine(&self, order: &str, machine: &str) -> Result<()> {
+    pub fn machine(&self, order: &str, machine: &str) -> Result<()> {
         quiet(&mut slipway(&["lab", "machine", order, &format!("{}/{machine}", self.name)])?)
     }
 
@@ -176,6 +186,21 @@ impl Lab {
             }
         }
         Ok(())
+    }
+
+    /// A member whose cable is back needs some seconds to join. Until then, the next event would cost the quorum.
+    pub fn wait_for_etcd(&self) -> Result<()> {
+        let machines: Vec<String> =
+            self.machines("")?.iter().map(|name| format!("{}/{name}", self.name)).collect();
+        wait::until("three members of etcd have a leader", super::RECOVERY_TIMEOUT, || {
+            let replies = json_of(&["etcd", "status", "--node", &machines.join(",")])?;
+            let members = replies.as_array().into_iter().flatten();
+            ensure!(
+                members.filter(|member| member["reply"]["member"]["has_leader"] == true).count() == 3,
+                "{replies}"
+            );
+            Ok(())
+        })
     }
 
     /// Waits until all machines have booted.

@@ -1,14 +1,13 @@
 //! `cargo xtask bench ha`: breaks a highly available cluster in every way, and measures how long its clients notice.
 
-mod endpoint;
-mod events;
+pub(super) mod endpoint;
+pub(super) mod events;
 mod gap;
-mod load;
+pub(super) mod load;
 mod page;
 mod workload;
 
 use std::fs;
-use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -17,7 +16,6 @@ use serde_json::{Value, json};
 
 use crate::run::{build_slipway_for_tests, loud, slipway, target_dir};
 use crate::test::{Driver, ROLES, build_images};
-use endpoint::Endpoint;
 use events::{EVENTS, EVENTS_OF_THREE, Event, Lab};
 use gap::{Gap, Request};
 use load::{Load, Series};
@@ -51,20 +49,20 @@ pub struct Args {
 
 /// What the clients noticed of an event.
 #[derive(Debug)]
-struct Outcome {
-    event: &'static Event,
+pub(super) struct Outcome {
+    pub event: &'static Event,
     /// Why it was not measured.
-    error: Option<String>,
+    pub error: Option<String>,
     /// In the order of `Series::ALL`.
-    clients: Vec<Noticed>,
+    pub clients: Vec<Noticed>,
     /// The longest outage while broken machines returned.
     repair: Duration,
 }
 
 #[derive(Debug)]
-struct Noticed {
+pub(super) struct Noticed {
     series: Series,
-    gap: Gap,
+    pub gap: Gap,
     /// From shortly before the event.
     requests: Vec<Request>,
     /// The start and end of the plot.
@@ -89,7 +87,7 @@ pub fn run(args: &Args) -> Result<()> {
         loud(slipway(&up)?.stdout(std::io::stderr()))?;
     }
     let mut outcomes = Vec::new();
-    let measured = measure_all(&lab, &events, args.check, &mut outcomes);
+    let measured = measure_all(&lab, &events, args.check, Lab::wait_for_etcd, &mut outcomes);
     let stopped = match args.lab {
         Some(_) => Ok(()),
         None => slipway(&["lab", "down", &lab.name])
@@ -108,16 +106,23 @@ pub fn run(args: &Args) -> Result<()> {
     measured.and(stopped)
 }
 
-fn measure_all(lab: &Lab, events: &[&'static Event], check: bool, outcomes: &mut Vec<Outcome>) -> Result<()> {
+/// `settle` waits until the cluster can afford the next event.
+pub(super) fn measure_all(
+    lab: &Lab,
+    events: &[&'static Event],
+    check: bool,
+    settle: fn(&Lab) -> Result<()>,
+    outcomes: &mut Vec<Outcome>,
+) -> Result<()> {
     lab.wait_until_up()?;
-    let status = lab.status()?;
-    let kubeconfig = status["kubeconfig"].as_str().context("the lab has no kubeconfig")?;
-    let endpoint = Endpoint::from_kubeconfig(Path::new(kubeconfig))?;
+    let endpoint = lab.endpoint()?;
     let load = Load::start(&endpoint)?;
     let mut history = History::default();
     eprintln!("{HEAD}");
     for event in events {
-        wait_until_steady(lab, &load).with_context(|| format!("preparing {}", event.name))?;
+        settle(lab)
+            .and_then(|()| wait_until_steady(lab, &load))
+            .with_context(|| format!("preparing {}", event.name))?;
         let workload = check.then(|| history.start_workload(&endpoint, event.name)).transpose()?;
         let outcome = measure(lab, &load, event)?;
         workload.map_or(Ok(()), Workload::finish)?;
@@ -198,6 +203,6 @@ impl Outcome {
 }
 
 /// "3.0", or "> 180.0" for an outage that did not end.
-fn seconds(gap: Gap) -> String {
+pub(super) fn seconds(gap: Gap) -> String {
     format!("{}{:.1}", if gap.over { "" } else { "> " }, gap.length.as_secs_f64())
 }

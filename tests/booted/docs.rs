@@ -1,0 +1,155 @@
+//! Runs the `sh` blocks of README and docs as a user would: in an empty directory, with keys and labs of their own.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use e2e::cli;
+use libtest_mimic::Trial;
+
+use crate::shared;
+use crate::upgrade::copy_checkout;
+
+/// Starts of blocks that do not run here. Commands of cargo are tests themselves.
+const NOT_RUN: [&str; 2] = ["# needs hardware", "cargo xtask "];
+/// The line before a block that another test reads from its page.
+const ELSEWHERE: &str = "<!-- tested by ";
+/// The comment of a command that runs until its user ends it.
+const ENDLESS: &str = "# until Ctrl-C";
+
+/// Pages whose commands run in one shell.
+struct Session {
+    name: &'static str,
+    /// Makes what the pages take for granted.
+    before: &'static str,
+    pages: &'static [&'static str],
+    is_slow: bool,
+}
+
+const SESSIONS: [Session; 5] = [
+    Session {
+        name: "slipway_installs_from_git_and_works_in_an_empty_directory",
+        before: r#"git -C "$SOURCES" init --quiet
+            git -C "$SOURCES" add .
+            git -C "$SOURCES" -c user.name=test -c user.email=test@localhost commit --quiet --message test
+            PATH=$CARGO_INSTALL_ROOT/bin:${PATH#*:}"#,
+        pages: &["README.md", "docs/install.md"],
+        is_slow: false,
+    },
+    Session {
+        name: "a_cluster_is_operated",
+        before: "slipway keys new
+            slipway cluster example demo
+            slipway cluster new demo.toml --output my-cluster
+            slipway lab up --cluster my-cluster",
+        pages: &[
+            "docs/operating.md",
+            "docs/troubleshooting.md",
+            "docs/security.md",
+            "docs/etcd.md",
+            "docs/disks.md",
+            "docs/faults.md",
+        ],
+        is_slow: false,
+    },
+    Session {
+        name: "first_clusters_are_made",
+        before: "",
+        pages: &["docs/first-cluster.md", "docs/virtual-machines.md"],
+        is_slow: true,
+    },
+    Session {
+        name: "media_boot",
+        before: "",
+        pages: &["docs/boot-media.md", "docs/network-boot.md"],
+        is_slow: true,
+    },
+    Session {
+        name: "a_cluster_is_upgraded",
+        before: r#"slipway build single --artifact disk --component kernel-um --component kubectl
+            slipway cluster example single
+            printf '[system]\nkernel-arguments = ["audit=0"]\n' >> single.toml
+            slipway cluster new single.toml --output my-cluster
+            slipway lab up --cluster my-cluster --boot disk --driver uml"#,
+        pages: &["docs/upgrades.md"],
+        is_slow: true,
+    },
+];
+
+pub fn trials() -> Vec<Trial> {
+    let trial = |session: &'static Session| {
+        shared::alone(&format!("docs::{}", session.name), || run(session)).with_ignored_flag(session.is_slow)
+    };
+    let covered = Trial::test("docs::all_commands_have_a_test", || {
+        covered().map_err(|error| format!("{error:#}").into())
+    });
+    SESSIONS.iter().map(trial).chain([covered]).collect()
+}
+
+fn covered() -> Result<()> {
+    for entry in fs::read_dir(cli::root().join("docs")).context("listing the docs")? {
+        let page = format!("docs/{}", entry.context("listing the docs")?.file_name().display());
+        // `workloads.rs` runs that page.
+        if page.ends_with(".md") && page != "docs/workloads.md" {
+            let has_test = SESSIONS.iter().any(|session| session.pages.contains(&page.as_str()));
+            ensure!(
+                commands(&page)?.is_empty() != has_test,
+                "{page} needs both commands and a test, or neither"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The lines of a page's `sh` blocks that run here.
+fn commands(page: &str) -> Result<Vec<String>> {
+    let text = fs::read_to_string(cli::root().join(page)).with_context(|| format!("reading {page}"))?;
+    let parts: Vec<&str> = text.split("```").collect();
+    let mut lines = Vec::new();
+    for [before, block] in parts.as_chunks().0 {
+        ensure!(!block.starts_with('\n'), "{page} has a block without a language: {block}");
+        let Some(block) = block.strip_prefix("sh\n") else { continue };
+        let is_elsewhere = before.lines().last().is_some_and(|line| line.starts_with(ELSEWHERE));
+        if !is_elsewhere && !NOT_RUN.iter().any(|start| block.starts_with(start)) {
+            lines.extend(block.lines().map(|line| match line.split_once(ENDLESS) {
+                Some((command, _)) => format!("timeout 5 {command} || test $? = 124"),
+                None => line.to_owned(),
+            }));
+        }
+    }
+    Ok(lines)
+}
+
+fn run(session: &Session) -> Result<()> {
+    let directory = tempfile::tempdir().context("creating a directory")?;
+    let at = |name: &str| directory.path().join(name);
+    copy_checkout(&at("sources"))?;
+    fs::create_dir(at("empty")).context("creating a directory")?;
+    let program = cli::path()?;
+    let programs = program.parent().unwrap_or(Path::new("."));
+    let commands = session.pages.iter().map(|page| commands(page)).collect::<Result<Vec<_>>>()?.concat();
+    // Detached labs would outlive the test.
+    let stop =
+        r#"trap 'for lab in $(ls "$XDG_STATE_HOME/slipway/labs"); do slipway lab down $lab; done' EXIT"#;
+    let script =
+        format!("PATH={}:$PATH\n{stop}\n{}\n{}", programs.display(), session.before, commands.join("\n"));
+    let output = Command::new("bash")
+        .args(["-e", "-x", "-o", "pipefail", "-c", &format!("exec 2>&1\n{script}")])
+        .current_dir(at("empty"))
+        .envs([
+            ("XDG_CONFIG_HOME", at("config")),
+            ("XDG_STATE_HOME", at("state")),
+            ("XDG_DATA_HOME", at("data")),
+        ])
+        .envs([("SOURCES", at("sources")), ("CARGO_INSTALL_ROOT", at("installed"))])
+        .env("REPOSITORY", format!("file://{}", at("sources").display()))
+        .env("SLIPWAY_PASSPHRASE", "test")
+        .stdin(Stdio::null())
+        .output()
+        .context("starting bash")?;
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let tail: Vec<&str> = printed.lines().rev().take(60).collect();
+    ensure!(output.status.success(), "{}", tail.into_iter().rev().collect::<Vec<_>>().join("\n"));
+    Ok(())
+}
