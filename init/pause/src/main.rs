@@ -7,6 +7,11 @@ use node_sys::event::{Interest, Poll, Signal, Signals};
 use node_sys::process::reap;
 
 fn main() -> ExitCode {
+    // As Kubernetes' own program. kubeadm's health check waits for the exit.
+    if std::env::args_os().any(|argument| argument == "-v") {
+        println!("pause {}", env!("CARGO_PKG_VERSION"));
+        return ExitCode::SUCCESS;
+    }
     match hold() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -31,6 +31,12 @@ fn wait_until_ready(child: &Child) {
 }
 
 #[test]
+fn with_v_it_prints_its_version_and_exits() {
+    let output = Command::new("timeout").args(["30", PAUSE, "-v"]).output().unwrap();
+    assert!(output.status.success() && output.stdout.starts_with(b"pause "));
+}
+
+#[test]
 fn sigterm_and_sigint_exit_with_success() {
     for signal in ["TERM", "INT"] {
         let mut child = Command::new(PAUSE).spawn().unwrap();
