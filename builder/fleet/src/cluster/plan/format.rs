@@ -67,7 +67,7 @@ pub(super) struct Description {
     #[serde(default)]
     #[schemars(example = ["my.yaml"])]
     pub(super) manifests: Vec<PathBuf>,
-    /// [operating.md](operating.md#etcd) explains the quota and snapshots.
+    /// [etcd.md](etcd.md) explains the quota and snapshots.
     #[serde(default)]
     pub(super) etcd: Etcd,
     /// One section for each container registry with a mirror, a private CA or credentials. Public registries need none.
