@@ -70,20 +70,27 @@ type Figures = Vec<(String, String)>;
 pub fn run(args: &Args) -> Result<()> {
     let work = target_dir().join("bench-kubeadm");
     let ours = ours::Slipway::build(&work.join("slipway"))?;
-    let debian = debian::Debian::build(&work.join("debian"), ours.template()?)?;
+    let is_chosen = |name: &str| args.only.as_ref().is_none_or(|only| only == name);
+    let debian = is_chosen("kubeadm")
+        .then(|| debian::Debian::build(&work.join("debian"), ours.template()?))
+        .transpose()?;
+    let mut systems: Vec<(&str, &dyn System)> = Vec::new();
+    if is_chosen("slipway") {
+        systems.push(("slipway", &ours));
+    }
+    if let Some(debian) = &debian {
+        systems.push(("kubeadm", debian));
+    }
     let mut columns = Vec::new();
     let mut outcome = Ok(());
-    for (name, system) in [("slipway", &ours as &dyn System), ("kubeadm", &debian)] {
-        if args.only.as_ref().is_some_and(|only| only != name) {
-            continue;
-        }
+    for (name, system) in systems {
         let lab = Lab { name: format!("bench-{name}") };
         let mut figures = Figures::new();
         let measured = measure(system, &lab, args, &mut figures).with_context(|| format!("measuring {name}"));
-        if measured.is_ok() || !args.keep {
-            outcome = outcome.and(measured).and(quiet(&mut slipway(&["lab", "down", &lab.name])?));
-        } else {
-            outcome = outcome.and(measured);
+        let is_kept = measured.is_err() && args.keep;
+        outcome = outcome.and(measured);
+        if !is_kept {
+            outcome = outcome.and(quiet(&mut slipway(&["lab", "down", &lab.name])?));
         }
         columns.push((name, figures));
     }
