@@ -214,7 +214,9 @@ mod tests {
         };
         // The client does not import these, so Kubernetes keeps its own versions.
         let others = ["genproto", "grpc", "knftables", "logrus", "opentelemetry", "ttrpc", "winio"];
-        for pair in [["kubernetes", "flannel"], ["addons", "coredns"], ["addons", "volumes"]] {
+        for pair in
+            [["kubernetes", "flannel"], ["kubernetes", "e2e"], ["addons", "coredns"], ["addons", "volumes"]]
+        {
             let [first, second] = pair.map(versions);
             assert!(first.contains_key("k8s.io/client-go") && second.contains_key("k8s.io/client-go"));
             for (name, version) in
