@@ -18,7 +18,7 @@ const ELSEWHERE: &str = "<!-- tested by ";
 /// The comment of a command that runs until its user ends it.
 const ENDLESS: &str = "# until Ctrl-C";
 
-/// Pages whose commands run in one shell.
+/// Pages that share one shell.
 struct Session {
     name: &'static str,
     /// Makes what the pages take for granted.

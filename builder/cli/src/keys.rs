@@ -135,7 +135,7 @@ fn create(directory: &Path, passphrase: Option<String>) -> Result<()> {
     private_file::write(&keys::secret_path(directory), pair.secret.as_bytes(), Readers::Owner)
 }
 
-/// Creates a key pair for a user who has no key at all, so that the first build needs no other command.
+/// Creates a key pair if the key directory has no key, so that the first build needs no other command.
 pub(crate) fn create_first(context: &Context) -> Result<()> {
     let directory = keys::default_directory()?;
     let secret = keys::secret_path(&directory);

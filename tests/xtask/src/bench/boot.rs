@@ -62,7 +62,7 @@ fn memory(lab: &str) -> Result<Value> {
     Ok(Value::Object(found))
 }
 
-/// A machine's memory, less what is available.
+/// A machine's total memory, less its available memory.
 pub(super) fn used_mib(lab: &str, machine: &str) -> Result<u64> {
     let status = json_of(&["status", "--node", &format!("{lab}/{machine}")])?;
     let memory = &status[0]["reply"]["memory"];

@@ -9,7 +9,7 @@ use image_format::artifacts::{self, Artifacts};
 use walkdir::WalkDir;
 
 use crate::counts::Counts;
-use crate::repro::remove_tree;
+use crate::repro::make_empty;
 use crate::run::{loud, root, slipway, target_dir};
 use archive::Archive;
 
@@ -176,11 +176,6 @@ fn checksums(directory: &Path) -> Result<String> {
         text += &format!("{digest}  {}\n", entry.file_name().display());
     }
     Ok(text)
-}
-
-fn make_empty(directory: &Path) -> Result<()> {
-    remove_tree(directory)?;
-    fs::create_dir_all(directory).with_context(|| format!("creating {}", directory.display()))
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {

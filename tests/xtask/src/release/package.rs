@@ -9,8 +9,8 @@ use anyhow::{Context, Result};
 use walkdir::WalkDir;
 
 use super::archive::Archive;
-use super::{copy, lab_images, make_empty, write as write_text};
-use crate::repro::remove_tree;
+use super::{copy, lab_images, write as write_text};
+use crate::repro::{make_empty, remove_tree};
 use crate::run::{loud, quiet, root, target_dir};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");

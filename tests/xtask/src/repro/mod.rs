@@ -225,6 +225,12 @@ fn components(text: &str) -> Result<BTreeMap<String, PathBuf>> {
     bail!("slipway build printed no directories of components")
 }
 
+/// Replaces a directory by an empty one.
+pub fn make_empty(directory: &Path) -> Result<()> {
+    remove_tree(directory)?;
+    fs::create_dir_all(directory).with_context(|| format!("creating {}", directory.display()))
+}
+
 /// Removes a directory, if it exists.
 pub fn remove_tree(directory: &Path) -> Result<()> {
     if !directory.exists() {

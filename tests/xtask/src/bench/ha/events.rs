@@ -98,7 +98,7 @@ pub static EVENTS_OF_THREE: [Event; 10] = [
     EVENTS[14],
 ];
 
-/// A running lab whose machines have names as in the topology `ha` or `three`.
+/// A running lab with machine names as in the topology `ha` or `three`.
 #[derive(Debug)]
 pub struct Lab {
     pub name: String,
@@ -188,7 +188,7 @@ impl Lab {
         Ok(())
     }
 
-    /// A member whose cable is back needs some seconds to join. Until then, the next event would cost the quorum.
+    /// After a cut link, a member needs some seconds to join. Until then, the next event would cost the quorum.
     pub fn wait_for_etcd(&self) -> Result<()> {
         let machines: Vec<String> =
             self.machines("")?.iter().map(|name| format!("{}/{name}", self.name)).collect();

@@ -16,8 +16,9 @@ use serde_json::{Value, json};
 use walkdir::WalkDir;
 
 use super::images::{self, VERSIONS};
-use super::{NODES, System, TIMEOUT, make_empty};
+use super::{NODES, System, TIMEOUT};
 use crate::bench::ha::events::Lab;
+use crate::repro::make_empty;
 use crate::run::{quiet, slipway};
 
 const API: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 77, 0, 100), 6443);

@@ -21,7 +21,6 @@ use serde_json::{Map, Value};
 use super::ha::events::{EVENTS, Lab};
 use super::ha::load::{Load, Series};
 use super::ha::{measure_all, seconds};
-use crate::repro::remove_tree;
 use crate::run::{quiet, slipway, target_dir};
 
 /// One machine of each role.
@@ -56,7 +55,7 @@ trait System {
     fn used_mib(&self, lab: &Lab, machine: &str) -> Result<u64>;
     /// Path and mode of each regular file of a machine's system.
     fn files(&self, machine: &str) -> Result<Vec<(String, u32)>>;
-    /// A port that answers everybody.
+    /// A port that is open to all addresses.
     fn open_port(&self) -> u16;
     /// Makes `cp1` the leader of etcd.
     fn move_leader(&self, lab: &Lab) -> Result<()>;
@@ -171,11 +170,6 @@ fn disk_mib(directory: &LabDir, spec: &LabSpec, machine: &str) -> Result<u64> {
 /// Files that may be executed, without libraries and the contents of container images.
 fn is_program(path: &str, mode: u32) -> bool {
     mode & 0o111 != 0 && !path.contains(".so") && !path.starts_with("/usr/share/slipway/images/")
-}
-
-fn make_empty(directory: &Path) -> Result<()> {
-    remove_tree(directory)?;
-    fs::create_dir_all(directory).with_context(|| format!("creating {}", directory.display()))
 }
 
 fn table(columns: &[(&str, Figures)]) -> String {

@@ -8,9 +8,10 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use lab::{LabDir, LabSpec, Labs};
 
-use super::{System, make_empty};
+use super::System;
 use crate::bench::boot::{json_of, used_mib};
 use crate::bench::ha::events::Lab;
+use crate::repro::make_empty;
 use crate::run::{loud, quiet, slipway};
 
 const DESCRIPTION: &str = include_str!("../../../kubeadm/cluster.toml");
