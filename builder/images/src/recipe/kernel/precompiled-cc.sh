@@ -25,8 +25,10 @@ for word in "${@:1:$#-4}"; do
         -I*) paths+=("$word") ;;
         *) options+=("$word") ;;
     esac
-    [[ $word == -include ]] && previous=$word || previous=
+    [[ $word == -include || $word == -I ]] && previous=$word || previous=
 done
+# A lab spends little time in these parts. If a file needs -O2, its checks fail at compile time.
+[[ $source == /build/src/@(block|crypto|drivers|fs/*|ipc|net|security)/* ]] && options+=(-O1)
 key=$(md5sum <<<"${headers[*]} ${options[*]}")
 header=/build/obj/precompiled-${key%% *}.h
 if [[ ! -e $header.gch ]]; then
