@@ -1,6 +1,5 @@
 //! keepalived's configuration.
 
-use std::iter;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
@@ -57,8 +56,10 @@ pub(super) fn configuration(settings: &Settings, peers: &str, nic: &str) -> Stri
     let priority = PRIORITY.saturating_sub(peers.iter().filter(|peer| *peer < own).count());
     let [.., router] = address.octets();
     let router = router.max(1);
-    // Without any peer, keepalived would change to multicast and begin a new election. So each machine names itself, too.
-    let peers: String = iter::once(own).chain(&peers).map(|peer| format!("        {peer}\n")).collect();
+    // Without any peer, keepalived would change to multicast and begin a new election. So the last machine names itself.
+    // Others do not, because keepalived logs a warning for each message from itself.
+    let itself = peers.is_empty().then_some(own);
+    let peers: String = peers.iter().chain(itself).map(|peer| format!("        {peer}\n")).collect();
     format!(
         "\
 global_defs {{
@@ -129,7 +130,7 @@ mod tests {
         let (first, second) = (text("10.0.0.1", "10.0.0.2\n"), text("10.0.0.2", "10.0.0.1\n"));
         assert!(first.contains("priority 254\n") && second.contains("priority 253\n"));
         assert!(first.contains(
-            "    unicast_src_ip 10.0.0.1\n    unicast_peer {\n        10.0.0.1\n        10.0.0.2\n    }\n"
+            "    unicast_src_ip 10.0.0.1\n    unicast_peer {\n        10.0.0.2\n    }\n"
         ));
         assert!(first.contains("virtual_router_id 100\n") && first.contains("10.0.0.100/32 dev eth0\n"));
     }
