@@ -1,7 +1,7 @@
 //! Runs a probe once. Files are read each time, because they may not exist yet at the first attempt.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,8 @@ use node_tls::{Identity, TlsError, client_config};
 const STEP: Duration = Duration::from_secs(2);
 /// Enough for the status line.
 const ANSWER_MAX: usize = 1024;
+/// Programs have up to 100 MB, and system calls are slow in a lab.
+const READ_AT_ONCE: usize = 256 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProbeError {
@@ -53,8 +55,8 @@ pub(crate) fn run(spec: &ProbeSpec) -> Result<(), ProbeError> {
 
 /// Reads a file into the page cache. Errors do not matter.
 pub(super) fn read(path: &Path) {
-    if let Ok(mut file) = File::open(path) {
-        let _ = io::copy(&mut file, &mut io::sink());
+    if let Ok(file) = File::open(path) {
+        let _ = io::copy(&mut BufReader::with_capacity(READ_AT_ONCE, file), &mut io::sink());
     }
 }
 
