@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use machine_config::Part;
 
-/// CPU seconds that each part needs to boot, as measured.
+/// The relative CPU time that each part needs to boot, as measured.
 fn weight(part: Part) -> u32 {
     match part {
         Part::Lb => 2,
         Part::Etcd => 7,
         Part::ControlPlane => 16,
-        Part::Worker => 9,
+        Part::Worker => 6,
     }
 }
 
