@@ -68,6 +68,7 @@ pub fn trials() -> Vec<Trial> {
     vec![
         trial("nodes_are_ready_through_the_virtual_address", nodes_ready),
         trial("a_restart_of_haproxy_refuses_and_cuts_no_connection", haproxy_restarts),
+        trial("keepalived_does_not_hear_itself", keepalived_is_quiet),
         slow("a_killed_keepalived_leaves_no_second_owner_of_the_address", keepalived_killed),
         slow("the_virtual_address_leaves_a_load_balancer_without_power", balancer_without_power),
         slow("only_one_load_balancer_has_the_address_after_its_cable_was_out", cable_out),
@@ -141,6 +142,16 @@ fn haproxy_restarts(cluster: &Cluster) -> Result<()> {
     let count = requests.map_err(|_| anyhow::anyhow!("a client panicked"))??;
     ensure!(count > 3, "only {count} requests");
     ensure!(watch.0.try_wait().context("waiting for the watch")?.is_none(), "the watch has ended");
+    Ok(())
+}
+
+/// It would log a warning with each advertisement, and push all other lines out of the log.
+fn keepalived_is_quiet(cluster: &Cluster) -> Result<()> {
+    let (owner, client) = (owner(cluster)?, Client::admin(&cluster.files()));
+    let lines = |text| client.lines(owner, &["logs", "keepalived", "--grep", text]);
+    ensure!(!lines("Entering MASTER STATE")?.is_empty(), "{owner} has no log of keepalived");
+    let warnings = lines("with our IP address")?;
+    ensure!(warnings.is_empty(), "{warnings:?}");
     Ok(())
 }
 
