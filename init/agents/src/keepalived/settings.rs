@@ -129,9 +129,7 @@ mod tests {
     fn load_balancers_talk_to_each_other_only_and_have_different_priorities() {
         let (first, second) = (text("10.0.0.1", "10.0.0.2\n"), text("10.0.0.2", "10.0.0.1\n"));
         assert!(first.contains("priority 254\n") && second.contains("priority 253\n"));
-        assert!(first.contains(
-            "    unicast_src_ip 10.0.0.1\n    unicast_peer {\n        10.0.0.2\n    }\n"
-        ));
+        assert!(first.contains("    unicast_src_ip 10.0.0.1\n    unicast_peer {\n        10.0.0.2\n    }\n"));
         assert!(first.contains("virtual_router_id 100\n") && first.contains("10.0.0.100/32 dev eth0\n"));
     }
 
