@@ -211,7 +211,7 @@ fn process_limit(shared: &Shared) -> Result<()> {
     let run = [
         "run",
         "limits",
-        "--image=loaded:1",
+        "--image=loaded:12",
         "--image-pull-policy=Never",
         "--restart=Never",
         "--command",
@@ -246,11 +246,12 @@ fn node_problem(shared: &Shared) -> Result<()> {
 fn loaded_image(shared: &Shared) -> Result<()> {
     let cluster = &shared.cluster;
     let directory = tempfile::tempdir().context("creating a directory for the image")?;
-    // The image contains only kubectl, a static program.
+    // The image contains only kubectl, a static program. It has more names than a kubelet pulls at once.
     let shell = r#"tar --create --file layer.tar --directory "$1" kubectl
         digest=$(sha256sum layer.tar | cut -d ' ' -f 1)
         echo '{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":["sha256:'$digest'"]}}' > config.json
-        echo '[{"Config":"config.json","RepoTags":["loaded:1"],"Layers":["layer.tar"]}]' > manifest.json
+        tags=$(seq --separator , --format '"loaded:%g"' 12)
+        echo '[{"Config":"config.json","RepoTags":['$tags'],"Layers":["layer.tar"]}]' > manifest.json
         tar --create --file image.tar layer.tar config.json manifest.json"#;
     let tools = cli::root().join("out/tools");
     let status = std::process::Command::new("sh")
@@ -265,7 +266,7 @@ fn loaded_image(shared: &Shared) -> Result<()> {
     let workers = ["w1", "w2"];
     for worker in workers {
         let node = format!(r#"--overrides={{"spec":{{"nodeName":"{worker}"}}}}"#);
-        let run = ["run", worker, "--image=loaded:1", "--image-pull-policy=Never", "--restart=Never", &node];
+        let run = ["run", worker, "--image=loaded:12", "--image-pull-policy=Never", "--restart=Never", &node];
         cluster.kubectl(&[&run[..], &["--command", "--", "/kubectl", "version", "--client"]].concat())?;
     }
     for worker in workers {

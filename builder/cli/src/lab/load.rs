@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use indicatif::HumanBytes;
 use lab::{LabDir, LabName};
 use progress::{Amount, Outcome};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::images::ImageStore;
 use super::images::archive::Archive;
@@ -19,6 +19,9 @@ use crate::Context;
 /// In every image that runs pods.
 const PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10.2";
 const PULL_TIMEOUT: &str = "--timeout=5m";
+/// The kubelet refuses more than 10 pulls at once and 5 a second, and each attempt to start a pod pulls all its volumes
+/// again. So a pod with many of them may never start.
+const PULLS_PER_POD: usize = 5;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -51,9 +54,12 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
         before.restore(&store)?;
         return Err(error);
     }
-    let task = context.progress.task("pull", "on all nodes", Amount::Unknown);
     let names: Vec<&str> = loaded.iter().flat_map(|name| names_in_pods(name)).collect();
-    pull(&dir, &names).context("pulling the images on all nodes")?;
+    let task = context.progress.task("pull", "on all nodes", Amount::Steps(names.len() as u64));
+    for (number, batch) in names.chunks(PULLS_PER_POD).enumerate() {
+        pull(&dir, number, batch).with_context(|| format!("pulling {} on all nodes", batch.join(", ")))?;
+        task.advance(batch.len() as u64);
+    }
     task.finish(Outcome::Done(String::new()));
     for name in loaded {
         if context.json {
@@ -94,8 +100,8 @@ fn names_in_pods(name: &str) -> impl Iterator<Item = &str> {
 
 /// Has every node pull the images from the lab's registry, so that pods can use them with any pull policy. The images are
 /// volumes of a pod, so no program of theirs runs.
-fn pull(dir: &LabDir, images: &[&str]) -> Result<()> {
-    let name = format!("lab-load-{}", std::process::id());
+fn pull(dir: &LabDir, batch: usize, images: &[&str]) -> Result<()> {
+    let name = format!("lab-load-{}-{batch}", std::process::id());
     let volumes = images.iter().enumerate().map(|(number, image)| {
         // `Always` replaces an older image of the same name.
         json!({ "name": format!("image-{number}"), "image": { "reference": image, "pullPolicy": "Always" } })
@@ -129,9 +135,29 @@ fn pull(dir: &LabDir, images: &[&str]) -> Result<()> {
     });
     let set = format!("daemonset/{name}");
     kubectl(dir, &["create", "--filename=-"], &daemon_set.to_string())?;
-    let pulled = kubectl(dir, &["rollout", "status", &set, PULL_TIMEOUT], "");
+    let pulled = kubectl(dir, &["rollout", "status", &set, PULL_TIMEOUT], "").map_err(|error| {
+        let pods = kubectl(dir, &["get", "pods", &format!("--selector=app={name}"), "--output=json"], "");
+        pods.ok().and_then(|pods| waiting_nodes(&pods)).map_or(error, anyhow::Error::msg)
+    });
     kubectl(dir, &["delete", &set, "--wait=false"], "")?;
     pulled.map(drop)
+}
+
+/// Says for a list of pods on which nodes they have not started, and why.
+fn waiting_nodes(pods: &str) -> Option<String> {
+    let pods: Value = serde_json::from_str(pods).ok()?;
+    let describe = |pod: &Value| {
+        let text = |path| pod.pointer(path).and_then(Value::as_str);
+        let reason = text("/status/containerStatuses/0/state/waiting/message")
+            .or_else(|| text("/status/containerStatuses/0/state/waiting/reason"))
+            .or_else(|| text("/status/message"))
+            .or_else(|| text("/status/conditions/0/message"))
+            .unwrap_or("its kubelet does not answer");
+        format!("{}: {reason}", text("/spec/nodeName").unwrap_or("a node"))
+    };
+    let waiting = pods["items"].as_array()?.iter().filter(|pod| pod["status"]["phase"] != "Running");
+    let nodes: Vec<String> = waiting.map(describe).collect();
+    (!nodes.is_empty()).then(|| format!("gave up waiting for {}", nodes.join("; ")))
 }
 
 /// Returns the output.
@@ -160,5 +186,23 @@ mod tests {
         assert_eq!(names("docker.io/library/web:1"), ["docker.io/library/web:1", "library/web:1", "web:1"]);
         assert_eq!(names("docker.io/me/web:1"), ["docker.io/me/web:1", "me/web:1"]);
         assert_eq!(names("registry.example/web:1"), ["registry.example/web:1"]);
+    }
+
+    #[test]
+    fn a_timeout_names_the_nodes_that_wait_and_their_reasons() {
+        let pod = |node, status| json!({ "spec": { "nodeName": node }, "status": status });
+        let waiting =
+            json!([{ "state": { "waiting": { "reason": "ErrImagePull", "message": "no space" } } }]);
+        let running = pod("cp1", json!({ "phase": "Running" }));
+        let pods = json!({ "items": [
+            running,
+            pod("w1", json!({ "phase": "Pending", "containerStatuses": waiting })),
+            pod("w2", json!({ "phase": "Pending", "conditions": [{ "type": "PodScheduled" }] })),
+        ]});
+        assert_eq!(
+            waiting_nodes(&pods.to_string()).unwrap(),
+            "gave up waiting for w1: no space; w2: its kubelet does not answer"
+        );
+        assert_eq!(waiting_nodes(&json!({ "items": [running] }).to_string()), None);
     }
 }
