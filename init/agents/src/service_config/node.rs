@@ -109,7 +109,7 @@ pub(super) fn render(config: &MachineConfig, node: &Node<'_>, state: KubeletStat
     }
 }
 
-/// On a control plane, the node starts after the controllers: both need the CPU, and only the controllers are urgent.
+/// On a control plane, the kubelet starts after the controllers: both need the CPU, and only the controllers are urgent.
 fn wait_turn(node: &Node<'_>) -> [String; 2] {
     let path = if node.is_control_plane { paths::CONTROLLERS_RUN } else { paths::MACHINE };
     ["file".to_owned(), path.to_owned()]
