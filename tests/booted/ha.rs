@@ -69,6 +69,7 @@ pub fn trials() -> Vec<Trial> {
         trial("nodes_are_ready_through_the_virtual_address", nodes_ready),
         trial("a_restart_of_haproxy_refuses_and_cuts_no_connection", haproxy_restarts),
         trial("keepalived_does_not_hear_itself", keepalived_is_quiet),
+        trial("keepalived_listens_when_it_is_ready", keepalived_listens),
         slow("a_killed_keepalived_leaves_no_second_owner_of_the_address", keepalived_killed),
         slow("the_virtual_address_leaves_a_load_balancer_without_power", balancer_without_power),
         slow("only_one_load_balancer_has_the_address_after_its_cable_was_out", cable_out),
@@ -152,6 +153,13 @@ fn keepalived_is_quiet(cluster: &Cluster) -> Result<()> {
     ensure!(!lines("Entering MASTER STATE")?.is_empty(), "{owner} has no log of keepalived");
     let warnings = lines("with our IP address")?;
     ensure!(warnings.is_empty(), "{warnings:?}");
+    Ok(())
+}
+
+fn keepalived_listens(cluster: &Cluster) -> Result<()> {
+    let (owner, client) = (owner(cluster)?, Client::admin(&cluster.files()));
+    let lines = client.lines(owner, &["logs", "keepalived", "--grep", "listens to its peers"])?;
+    ensure!(!lines.is_empty(), "{owner} has not found keepalived's socket");
     Ok(())
 }
 

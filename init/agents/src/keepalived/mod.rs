@@ -5,6 +5,7 @@
 //! address before keepalived starts and after every exit of keepalived.
 
 mod address;
+mod listening;
 mod settings;
 mod task;
 

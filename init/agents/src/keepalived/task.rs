@@ -17,6 +17,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::address::{self, AddressError};
+use super::listening;
 use super::settings::{Settings, configuration};
 use crate::probe;
 
@@ -92,7 +93,7 @@ async fn serve(settings: &Settings, netlink: &Handle) -> Result<(), KeepalivedEr
         .map_err(io("starting keepalived"))?;
     let pid = keepalived.id();
     let mut ended = spawn_blocking(move || keepalived.wait());
-    Notifier::from_environment().ready();
+    thread::spawn(report_ready);
     loop {
         tokio::select! {
             status = &mut ended => {
@@ -106,6 +107,16 @@ async fn serve(settings: &Settings, netlink: &Handle) -> Result<(), KeepalivedEr
             }
         }
     }
+}
+
+/// Once this machine is up, a peer may reboot. If keepalived misses the peer's last message, it takes over seconds late.
+fn report_ready() {
+    if listening::wait() {
+        tracing::info!("keepalived listens to its peers");
+    } else {
+        tracing::warn!("keepalived does not listen to its peers yet");
+    }
+    Notifier::from_environment().ready();
 }
 
 fn configure(settings: &Settings, nic: &str) -> Result<(), FileError> {
