@@ -211,7 +211,7 @@ fn process_limit(shared: &Shared) -> Result<()> {
     let run = [
         "run",
         "limits",
-        "--image=loaded:12",
+        "--image=loaded:1",
         "--image-pull-policy=Never",
         "--restart=Never",
         "--command",
