@@ -188,7 +188,8 @@ fn bios() -> Result<()> {
     machine.wait_for_line(&["machine: up"], 0)?;
     let version = upgrade(&setup, &good(&setup)?)?;
     is_replaced(&setup, &faulty(&setup, "exit", IN_SLOT)?)?;
-    let starts = machine.console()?.matches("Starting Slipway").count();
+    // GRUB's own lines cannot be counted: the BIOS puts cursor movements into their words.
+    let starts = machine.console()?.matches("stage1: root").count();
     ensure!(starts == 5, "GRUB has started {starts} kernels");
     let (_, status) = slipway(&setup, &["upgrade", "--status"])?;
     ensure!(status.contains(&version), "slipway upgrade --status prints {status}");

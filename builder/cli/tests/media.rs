@@ -138,32 +138,31 @@ fn add_kernel(disk: &Path, generation: u64, state: KernelState, kernel: &[u8]) {
 }
 
 /// Boots until the BIOS has no other device. Returns the titles of the kernels that GRUB tries to start.
-fn boot_by_bios(disk: &Path, arguments: &[&str]) -> Option<Vec<String>> {
+fn boot_by_bios(disk: &Path) -> Option<Vec<String>> {
     let qemu = QemuProgram::in_tree(&tools("qemu")?).unwrap();
     let drive = format!("file={},format=raw,if=virtio", disk.display());
     let output = qemu
         .command()
         .args(["-M", "q35,graphics=off", "-accel", "tcg", "-m", "256", "-nodefaults", "-display", "none"])
         .args(["-serial", "stdio", "-boot", "reboot-timeout=0", "-no-reboot", "-drive", &drive])
-        .args(arguments)
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let console = String::from_utf8_lossy(&output.stdout).into_owned();
-    let titles = console.split("Starting ").skip(1).filter_map(|text| text.split(['\r', '\n']).next());
-    Some(titles.map(str::to_owned).collect())
+    Some(titles_on_screen(&output.stdout))
 }
 
-/// Boots without a change of the disk. The BIOS sends what has changed on its screen, and can miss a line.
-fn tried_by_bios(disk: &Path) -> Option<Vec<String>> {
-    let mut titles = Vec::new();
-    for _ in 0..10 {
-        titles = boot_by_bios(disk, &["-snapshot"])?;
-        if titles.len() == 2 {
-            break;
-        }
-    }
-    Some(titles)
+/// SeaBIOS copies its screen to the serial port. At a timer tick it may move the cursor, even inside a word.
+fn titles_on_screen(serial: &[u8]) -> Vec<String> {
+    let mut terminal = vt100::Parser::new(25, 80, 0);
+    terminal.process(serial);
+    let screen = terminal.screen().contents();
+    screen.lines().filter_map(|line| line.strip_prefix("Starting ")).map(str::to_owned).collect()
+}
+
+#[test]
+fn cursor_movements_of_the_bios_change_no_title() {
+    let serial = b"Starting ne\x1b[01;11H\x1b[01;12Hw\x1b[02;13H\rerror\r\nS\r\x1b[03;02Htarting old\r\n";
+    assert_eq!(titles_on_screen(serial), ["new", "old"]);
 }
 
 #[test]
@@ -174,9 +173,8 @@ fn a_bios_starts_a_kernel_on_trial_twice_and_then_prefers_the_old_one() {
     let disk = bench.path("out").join("disk.raw");
     add_kernel(&disk, 8, KernelState::FIRST_TRIAL, &broken_kernel("new"));
     for expected in [["new", "old"], ["new", "old"], ["old", "new"]] {
-        let Some(tried) = tried_by_bios(&disk) else { return };
+        let Some(tried) = boot_by_bios(&disk) else { return };
         assert_eq!(tried, expected);
-        boot_by_bios(&disk, &[]);
     }
 }
 
