@@ -1,7 +1,7 @@
 //! Reads files up to a limit, and replaces files atomically.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -33,14 +33,18 @@ pub enum Change {
 /// Reads a file of at most `limit` bytes. A longer file is an error.
 pub fn read(path: &Path, limit: u64) -> Result<Vec<u8>, FileError> {
     let fail = |source| FileError::new("reading", path, source);
+    let too_large = |text| Err(fail(io::Error::new(io::ErrorKind::FileTooLarge, text)));
     let length = fs::metadata(path).map_err(fail)?.len();
     if length > limit {
-        return Err(fail(io::Error::new(
-            io::ErrorKind::FileTooLarge,
-            format!("{length} bytes, {limit} at most"),
-        )));
+        return too_large(format!("{length} bytes, {limit} at most"));
     }
-    fs::read(path).map_err(fail)
+    // Files in /proc have the length 0, and other files may grow.
+    let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or_default());
+    File::open(path).map_err(fail)?.take(limit.saturating_add(1)).read_to_end(&mut bytes).map_err(fail)?;
+    if bytes.len() as u64 > limit {
+        return too_large(format!("more than {limit} bytes"));
+    }
+    Ok(bytes)
 }
 
 pub fn read_text(path: &Path, limit: u64) -> Result<String, FileError> {
@@ -152,6 +156,13 @@ mod tests {
         fs::write(&path, [0; 11]).unwrap();
         assert_eq!(read(&path, 10).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
         assert_eq!(read(&path, 11).unwrap().len(), 11);
+    }
+
+    #[test]
+    fn the_limit_holds_for_a_file_without_a_length() {
+        let path = Path::new("/proc/self/status");
+        assert_eq!(read(path, 10).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+        assert!(read(path, 1 << 20).unwrap().len() > 10);
     }
 
     #[test]
