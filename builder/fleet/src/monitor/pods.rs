@@ -70,6 +70,8 @@ fn phase(pod: &Value) -> Phase {
         return phase;
     }
     match condition("Ready") {
+        // Only the kubelet adds this condition.
+        None if status["phase"] == "Pending" => Phase::Starting("its kubelet has not started it".to_owned()),
         None => Phase::Running,
         Some(condition) => Phase::Starting(join("not ready", &text(&condition["message"]))),
     }
@@ -159,6 +161,13 @@ mod tests {
         let status = |ready: &str| json!({ "phase": "Running", "containerStatuses": running, "conditions": [{ "type": "Ready", "status": ready }] });
         assert_eq!(phase_of(&status("True")), Phase::Running);
         assert_eq!(phase_of(&status("False")), Phase::Starting("not ready".to_owned()));
+    }
+
+    #[test]
+    fn a_pod_that_its_kubelet_has_not_seen_does_not_run() {
+        let status =
+            json!({ "phase": "Pending", "conditions": [{ "type": "PodScheduled", "status": "True" }] });
+        assert_eq!(phase_of(&status), Phase::Starting("its kubelet has not started it".to_owned()));
     }
 
     #[test]
