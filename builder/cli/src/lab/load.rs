@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use fleet::monitor::pods::{self, Phase, Pod};
 use indicatif::HumanBytes;
 use lab::{LabDir, LabName};
 use progress::{Amount, Outcome};
@@ -137,27 +138,26 @@ fn pull(dir: &LabDir, batch: usize, images: &[&str]) -> Result<()> {
     kubectl(dir, &["create", "--filename=-"], &daemon_set.to_string())?;
     let pulled = kubectl(dir, &["rollout", "status", &set, PULL_TIMEOUT], "").map_err(|error| {
         let pods = kubectl(dir, &["get", "pods", &format!("--selector=app={name}"), "--output=json"], "");
-        pods.ok().and_then(|pods| waiting_nodes(&pods)).map_or(error, anyhow::Error::msg)
+        match pods.ok().and_then(|pods| waiting_nodes(&pods)) {
+            Some(nodes) => error.context(nodes),
+            None => error,
+        }
     });
     kubectl(dir, &["delete", &set, "--wait=false"], "")?;
     pulled.map(drop)
 }
 
 /// Says for a list of pods on which nodes they have not started, and why.
-fn waiting_nodes(pods: &str) -> Option<String> {
-    let pods: Value = serde_json::from_str(pods).ok()?;
-    let describe = |pod: &Value| {
-        let text = |path| pod.pointer(path).and_then(Value::as_str);
-        let reason = text("/status/containerStatuses/0/state/waiting/message")
-            .or_else(|| text("/status/containerStatuses/0/state/waiting/reason"))
-            .or_else(|| text("/status/message"))
-            .or_else(|| text("/status/conditions/0/message"))
-            .unwrap_or("its kubelet does not answer");
-        format!("{}: {reason}", text("/spec/nodeName").unwrap_or("a node"))
+fn waiting_nodes(list: &str) -> Option<String> {
+    let list: Value = serde_json::from_str(list).ok()?;
+    let describe = |pod: Pod| match pod.phase {
+        Phase::Starting(why) | Phase::Failing(why) => {
+            Some(format!("{}: {why}", pod.node.as_deref().unwrap_or("a node")))
+        }
+        Phase::Running | Phase::Done | Phase::Terminating => None,
     };
-    let waiting = pods["items"].as_array()?.iter().filter(|pod| pod["status"]["phase"] != "Running");
-    let nodes: Vec<String> = waiting.map(describe).collect();
-    (!nodes.is_empty()).then(|| format!("gave up waiting for {}", nodes.join("; ")))
+    let nodes: Vec<String> = list["items"].as_array()?.iter().map(pods::parse).filter_map(describe).collect();
+    (!nodes.is_empty()).then(|| format!("waiting for {}", nodes.join("; ")))
 }
 
 /// Returns the output.
@@ -197,11 +197,11 @@ mod tests {
         let pods = json!({ "items": [
             running,
             pod("w1", json!({ "phase": "Pending", "containerStatuses": waiting })),
-            pod("w2", json!({ "phase": "Pending", "conditions": [{ "type": "PodScheduled" }] })),
+            pod("w2", json!({ "phase": "Pending", "conditions": [{ "type": "PodScheduled", "status": "True" }] })),
         ]});
         assert_eq!(
             waiting_nodes(&pods.to_string()).unwrap(),
-            "gave up waiting for w1: no space; w2: its kubelet does not answer"
+            "waiting for w1: ErrImagePull: no space; w2: its kubelet has not started it"
         );
         assert_eq!(waiting_nodes(&json!({ "items": [running] }).to_string()), None);
     }

@@ -9,7 +9,7 @@ mod kubernetes;
 mod machines;
 mod objects;
 pub mod overview;
-mod pods;
+pub mod pods;
 mod problems;
 mod requests;
 mod state;
