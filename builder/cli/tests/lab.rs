@@ -42,6 +42,11 @@ impl Scene {
             fs::write(directory.join("slot.img"), "").unwrap();
             scene.kernel(role, IDLE);
         }
+        // `lab up` would compile these programs, which no test runs.
+        for program in ["out/kernel/linux-um", "out/tools/kubectl"].map(|name| scene.path(name)) {
+            fs::create_dir_all(program.parent().unwrap()).unwrap();
+            fs::write(program, "").unwrap();
+        }
         scene
     }
 
@@ -66,6 +71,7 @@ impl Scene {
             .args(arguments)
             .current_dir(self.dir.path())
             .env("XDG_CONFIG_HOME", self.path("config"))
+            .env("SLIPWAY_STORE", self.path("store"))
             .env("XDG_STATE_HOME", self.path(state))
             .output()
             .unwrap()
@@ -158,6 +164,7 @@ fn a_lab_gets_a_key_of_its_own_if_the_user_has_none() {
     let path = String::from_utf8(kubeconfig.stdout).unwrap();
     assert_eq!(Path::new(path.trim()), scene.path("state/slipway/labs/t/kube.config"));
     assert!(!scene.path("config").exists(), "the user's keys are not the lab's");
+    assert!(!scene.path("store").exists(), "nothing is missing, so nothing is built");
 }
 
 #[test]

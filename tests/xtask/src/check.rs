@@ -17,7 +17,7 @@ pub fn run(reference_tools: bool) -> Result<Counts> {
     let mut tests = cargo_test(&["--quiet", "--tests", "--no-fail-fast"]);
     if reference_tools {
         build_slipway_for_tests()?;
-        loud(&mut slipway(&["fetch", "--tools", "erofs", "--tools", "boot", "--tools", "servers"])?)?;
+        loud(&mut slipway(&["fetch", "--tools=erofs", "--tools=boot", "--tools=servers", "--tools=qemu"])?)?;
         // No test is skipped for lack of a tool.
         tests.env("REFERENCE_TOOLS", "required");
         tests.env("PROMTOOL_ROOT", component("promtool")?).env("HAPROXY_ROOT", component("haproxy")?);
