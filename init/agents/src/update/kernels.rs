@@ -11,6 +11,8 @@ use crate::storage::partition::Disk;
 
 /// The field for the image's version in the kernel's `os-release`.
 const VERSION: &str = "SLIPWAY_VERSION=";
+/// The agent holds the running kernel and the new one. A third copy does not fit in a machine of 256 MiB.
+const COMPARED_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Clone)]
 pub(super) struct Kernel {
@@ -135,5 +137,13 @@ pub(super) fn is_stored(esp: &mut (impl Read + Seek), generation: u64, kernel: &
     let name = KernelName { generation, state: KernelState::New }.to_string();
     let entries = volume.list(DIRECTORY)?;
     let Some(entry) = entries.iter().find(|entry| entry.name == name) else { return Ok(false) };
-    Ok(volume.read(entry, 0..u64::MAX)? == kernel)
+    if u64::from(entry.length) != kernel.len() as u64 {
+        return Ok(false);
+    }
+    for (start, part) in (0..).step_by(COMPARED_BYTES).zip(kernel.chunks(COMPARED_BYTES)) {
+        if volume.read(entry, start..start + part.len() as u64)? != part {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

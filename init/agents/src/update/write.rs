@@ -245,6 +245,22 @@ mod tests {
     }
 
     #[test]
+    fn every_part_of_a_large_kernel_is_compared() {
+        let disk = disk(&System::new(1), &System::new(2));
+        let mut esp = partition(&disk, ESP);
+        let system: Vec<u8> = (0..2_500_000_u32).map(|at| (at % 251) as u8).collect();
+        let kernel = [System::new(3).kernel, system].concat();
+        kernels::add(&mut esp, 3, &kernel).unwrap();
+        assert!(kernels::is_stored(&mut esp, 3, &kernel).unwrap());
+        assert!(!kernels::is_stored(&mut esp, 3, &kernel[..kernel.len() - 1]).unwrap());
+        for at in [0, (1 << 20) - 1, 1 << 20, kernel.len() - 1] {
+            let mut other = kernel.clone();
+            other[at] ^= 1;
+            assert!(!kernels::is_stored(&mut esp, 3, &other).unwrap(), "at {at}");
+        }
+    }
+
+    #[test]
     fn a_defective_disk_is_noticed_before_the_update_can_boot() {
         let systems = [1, 2, 3].map(System::new);
         let [old, running, update] = &systems;
