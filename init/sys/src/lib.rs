@@ -5,6 +5,7 @@
 pub mod block;
 pub mod clock;
 pub mod dm;
+pub mod ethtool;
 pub mod event;
 pub mod host;
 pub mod loop_device;

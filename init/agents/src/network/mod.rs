@@ -9,6 +9,7 @@ pub(crate) mod layout;
 pub mod lease;
 pub(crate) mod nic;
 pub(crate) mod observe;
+mod offload;
 pub mod plan;
 pub(crate) mod record;
 pub(crate) mod search;

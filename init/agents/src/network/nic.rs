@@ -8,6 +8,8 @@ use machine_config::mac::Mac;
 
 /// Carriers appear one after the other.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
+/// How long a USB NIC waits for the driver or the link of another NIC. A management controller is ready long before both.
+const USB_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Nic {
@@ -69,6 +71,15 @@ pub(crate) struct Hints {
     pub booted: Option<Mac>,
     /// The machine used this one before its last boot.
     pub used: Option<Mac>,
+    /// The config's `cards` have selected the NICs.
+    pub has_cards: bool,
+}
+
+impl Hints {
+    /// Whether the NIC may lead only to the server's management controller.
+    pub(crate) fn is_unnamed_usb(self, nic: &Nic) -> bool {
+        nic.device.is_usb && !self.has_cards && ![self.configured, self.booted].contains(&Some(nic.mac))
+    }
 }
 
 /// The NICs that may lead to the cluster. The most likely one is the first.
@@ -77,7 +88,14 @@ pub(crate) fn candidates(nics: &[Nic], hints: Hints) -> Result<Vec<Nic>, NoNic> 
         nics.iter().filter(|nic| hints.configured.is_none_or(|mac| nic.mac == mac)).cloned().collect();
     found.sort_by_key(|nic| {
         let is = |mac: Option<Mac>| mac == Some(nic.mac);
-        (!nic.has_device, nic.has_master, !is(hints.booted), !is(hints.used), nic.index)
+        (
+            !nic.has_device,
+            nic.has_master,
+            !is(hints.booted),
+            hints.is_unnamed_usb(nic),
+            !is(hints.used),
+            nic.index,
+        )
     });
     let Some(first) = found.first() else {
         return Err(match hints.configured {
@@ -96,7 +114,25 @@ pub(crate) fn candidates(nics: &[Nic], hints: Hints) -> Result<Vec<Nic>, NoNic> 
 /// Selects the NIC for a static address. `settled` is the time since a carrier appeared or disappeared. `Ok(None)` says to
 /// wait.
 pub(crate) fn choose(candidates: &[Nic], hints: Hints, settled: Duration) -> Result<Option<&Nic>, NoNic> {
-    let first = candidates.first().ok_or(NoNic::None)?;
+    let (usb, others): (Vec<&Nic>, Vec<&Nic>) = candidates.iter().partition(|nic| hints.is_unnamed_usb(nic));
+    // Earlier versions remembered USB NICs beside others, rightly or not. The others' carriers tell which it was.
+    let used_usb = usb.iter().any(|nic| hints.used == Some(nic.mac));
+    let needs_usb = others.is_empty() || used_usb && others.iter().all(|nic| !nic.has_carrier);
+    if usb.is_empty() || !needs_usb {
+        return choose_among(&others, hints, settled);
+    }
+    if settled < USB_AFTER && !(used_usb && others.is_empty()) {
+        return Ok(None);
+    }
+    choose_among(&usb, hints, settled)
+}
+
+fn choose_among<'a>(
+    candidates: &[&'a Nic],
+    hints: Hints,
+    settled: Duration,
+) -> Result<Option<&'a Nic>, NoNic> {
+    let first = *candidates.first().ok_or(NoNic::None)?;
     let is_only = candidates.len() == 1;
     // The driver of the expected one may be loaded last.
     let expected = hints.configured.or(hints.booted).or(hints.used);
@@ -106,14 +142,21 @@ pub(crate) fn choose(candidates: &[Nic], hints: Hints, settled: Duration) -> Res
     if settled < SETTLED_AFTER {
         return Ok(None);
     }
-    if let Some(nic) = candidates.iter().find(|nic| nic.has_carrier) {
-        return Ok(Some(nic));
-    }
-    // After a power cut, switches start more slowly than machines: the NIC that was right before stays so.
+    // After a power cut, switches start more slowly than machines, and each at its own speed: the NIC that was right
+    // before stays so, also if another one has a carrier.
     if is_only || hints.used == Some(first.mac) {
         return Ok(Some(first));
     }
-    Err(NoNic::NoCarrier(candidates.to_vec()))
+    let connected = candidates.iter().copied().find(|nic| nic.has_carrier);
+    connected.map(Some).ok_or_else(|| NoNic::NoCarrier(candidates.iter().copied().cloned().collect()))
+}
+
+/// The NICs on which DHCP asks for any address. A management controller would offer one of its own network.
+pub(crate) fn without_usb(mut candidates: Vec<Nic>, hints: Hints) -> Vec<Nic> {
+    if !candidates.iter().all(|nic| hints.is_unnamed_usb(nic)) {
+        candidates.retain(|nic| !hints.is_unnamed_usb(nic));
+    }
+    candidates
 }
 
 #[cfg(test)]
@@ -139,6 +182,10 @@ mod tests {
         }
     }
 
+    fn usb(index: u8) -> Nic {
+        Nic { device: Device { is_usb: true, ..Device::default() }, ..nic(index, true) }
+    }
+
     fn chosen(nics: &[Nic], hints: Hints, settled: Duration) -> Result<Option<u32>, NoNic> {
         let candidates = candidates(nics, hints)?;
         Ok(choose(&candidates, hints, settled)?.map(|nic| nic.index))
@@ -146,7 +193,8 @@ mod tests {
 
     #[test]
     fn the_configured_nic_is_chosen() {
-        let hints = Hints { configured: Some(mac(3)), booted: Some(mac(2)), used: Some(mac(2)) };
+        let hints =
+            Hints { configured: Some(mac(3)), booted: Some(mac(2)), used: Some(mac(2)), has_cards: false };
         assert_eq!(chosen(&[nic(2, true), nic(3, false)], hints, SHORT), Ok(Some(3)));
     }
 
@@ -181,6 +229,51 @@ mod tests {
         let error = chosen(&nics, Hints::default(), SETTLED_AFTER).unwrap_err();
         assert!(error.to_string().ends_with("eth2 02:00:00:00:00:02, eth3 02:00:00:00:00:03"), "{error}");
         assert_eq!(chosen(&nics[..1], Hints::default(), SHORT), Ok(Some(2)), "there is no choice");
+    }
+
+    #[test]
+    fn the_nic_of_the_last_boot_stays_while_only_another_one_has_a_carrier() {
+        let used = Hints { used: Some(mac(3)), ..Hints::default() };
+        assert_eq!(chosen(&[nic(2, true), nic(3, false)], used, Duration::MAX), Ok(Some(3)));
+    }
+
+    #[test]
+    fn a_usb_nic_is_not_chosen_while_another_one_waits_for_its_link() {
+        for settled in [SHORT, Duration::MAX] {
+            assert_eq!(chosen(&[usb(2), nic(3, false)], Hints::default(), settled), Ok(Some(3)));
+        }
+        let nics = [usb(2), nic(3, false), nic(4, false)];
+        assert!(matches!(chosen(&nics, Hints::default(), Duration::MAX), Err(NoNic::NoCarrier(_))));
+    }
+
+    #[test]
+    fn a_named_usb_nic_is_chosen_at_once() {
+        let (named, none) = (Some(mac(2)), Hints::default());
+        for hints in [Hints { configured: named, ..none }, Hints { booted: named, ..none }] {
+            assert_eq!(chosen(&[nic(1, true), usb(2)], hints, SHORT), Ok(Some(2)));
+        }
+        assert_eq!(chosen(&[usb(2)], Hints { has_cards: true, ..none }, SHORT), Ok(Some(2)));
+    }
+
+    #[test]
+    fn a_usb_nic_alone_waits_for_other_drivers_at_its_first_boot() {
+        assert_eq!(chosen(&[usb(2)], Hints::default(), SETTLED_AFTER), Ok(None));
+        assert_eq!(chosen(&[usb(2)], Hints::default(), USB_AFTER), Ok(Some(2)));
+        assert_eq!(chosen(&[usb(2)], Hints { used: Some(mac(2)), ..Hints::default() }, SHORT), Ok(Some(2)));
+    }
+
+    #[test]
+    fn a_remembered_usb_nic_stays_only_if_no_other_one_gets_a_carrier() {
+        let used = Hints { used: Some(mac(2)), ..Hints::default() };
+        assert_eq!(chosen(&[usb(2), nic(3, false)], used, SETTLED_AFTER), Ok(None));
+        assert_eq!(chosen(&[usb(2), nic(3, true)], used, SETTLED_AFTER), Ok(Some(3)));
+        assert_eq!(chosen(&[usb(2), nic(3, false)], used, USB_AFTER), Ok(Some(2)));
+    }
+
+    #[test]
+    fn dhcp_asks_for_any_address_on_usb_only_without_other_nics() {
+        assert_eq!(without_usb(vec![usb(2), nic(3, false)], Hints::default()), [nic(3, false)]);
+        assert_eq!(without_usb(vec![usb(2)], Hints::default()), [usb(2)]);
     }
 
     #[test]

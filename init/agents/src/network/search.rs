@@ -13,7 +13,7 @@ use super::NET_CLASS;
 use super::apply::Links;
 use super::dhcp::{Dhcp, Event};
 use super::lease::Lease;
-use super::nic::{Hints, Nic, NoNic, candidates};
+use super::nic::{Hints, Nic, NoNic, candidates, without_usb};
 use super::plan::PlanError;
 use super::{interfaces, observe};
 
@@ -102,6 +102,8 @@ impl Search {
             Some(name) => vec![interfaces::find(name).ok_or(NoNic::None)?],
             None => candidates(&observe::nics(Path::new(NET_CLASS)), self.hints)?,
         };
+        // A lease of the wanted address proves that a NIC is the right one, also on USB.
+        let found = if self.wanted.is_some() { found } else { without_usb(found, self.hints) };
         self.clients.retain(|client| found.iter().any(|nic| nic.index == client.nic().index));
         for nic in &found {
             if !self.up.contains(&nic.index) {

@@ -17,7 +17,7 @@ use super::nic::{Hints, Nic, candidates, choose};
 use super::plan::{Plan, PlanError, extra, fixed, leased};
 use super::record::Record;
 use super::search::Search;
-use super::{NET_CLASS, boot_nic, etc, interfaces, observe};
+use super::{NET_CLASS, boot_nic, etc, interfaces, observe, offload};
 use crate::clock;
 use crate::machine::{self, MachineError};
 use node_common::files::{self, FileError};
@@ -102,6 +102,7 @@ impl Agent {
             configured: self.config.header.mac.as_deref().and_then(|mac| mac.parse().ok()),
             booted: boot_nic::parse(&read("/proc/cmdline")),
             used: read(paths::USED_NIC).trim().parse().ok(),
+            has_cards: !self.config.network.link.cards.is_empty(),
         }
     }
 
@@ -282,6 +283,7 @@ impl Agent {
     /// Makes all settings, and returns the problems. The inner error says why the machine lacks its own address.
     async fn apply(&mut self, layout: &Layout, own: &Plan) -> Result<Result<Vec<String>, String>, FileError> {
         let mut problems = self.arrange(&layout.steps).await?;
+        problems.extend(offload::avoid_defects(&observe::nics(Path::new(NET_CLASS))));
         let wanted = [Some(own.clone())].into_iter().chain(self.config.network.extra.iter().map(extra));
         let (mut plans, mut names) = (Vec::new(), Vec::new());
         for (plan, interface) in wanted.zip(&layout.interfaces) {
