@@ -34,6 +34,11 @@ pub struct Kubernetes {
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = &"none"))]
     pub network_plugin: NetworkPlugin,
+    /// The UDP port of flannel's VXLAN, from 1024 to 29999. VMware NSX drops the usual one. While a change rolls out, pods
+    /// on nodes with different ports cannot reach each other.
+    #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = 4790))]
+    pub vxlan_port: VxlanPort,
     /// `false` leaves out kube-proxy, for network plugins that replace it. A change needs a reboot of all nodes.
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = false))]
@@ -64,6 +69,35 @@ pub enum NetworkPlugin {
     #[default]
     Flannel,
     None,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(try_from = "u16", into = "u16")]
+pub struct VxlanPort(u16);
+
+impl Default for VxlanPort {
+    /// That of Linux.
+    fn default() -> Self {
+        Self(8472)
+    }
+}
+
+impl TryFrom<u16> for VxlanPort {
+    type Error = String;
+    /// Higher ports are for NodePorts and for outgoing connections.
+    fn try_from(port: u16) -> Result<Self, String> {
+        match port {
+            1024..30_000 => Ok(Self(port)),
+            _ => Err(format!("{port} is not a port from 1024 to 29999")),
+        }
+    }
+}
+
+impl From<VxlanPort> for u16 {
+    fn from(port: VxlanPort) -> Self {
+        port.0
+    }
 }
 
 /// Whether machines have a part of Kubernetes that others can replace.
@@ -186,7 +220,7 @@ mod tests {
     #[test]
     fn defaults_are_not_written() {
         let text = "pod-security = \"baseline\"\ntls-min-version = \"1.3\"\nallowed-sysctls = []\nexpose-metrics = false\n\
-                    network-plugin = \"flannel\"\nkube-proxy = true";
+                    network-plugin = \"flannel\"\nvxlan-port = 8472\nkube-proxy = true";
         let settings: Kubernetes = toml::from_str(text).unwrap();
         assert!(settings.is_default());
         assert_eq!(toml::to_string(&settings).unwrap(), "");
@@ -208,5 +242,11 @@ mod tests {
         {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn the_port_of_vxlan_is_none_that_others_need() {
+        let accepted = [0, 68, 4790, 30_000, 40_000].map(|port| VxlanPort::try_from(port).is_ok());
+        assert_eq!(accepted, [false, false, true, false, false]);
     }
 }

@@ -29,7 +29,7 @@ use crate::system::System;
 use crate::{is_default, mac};
 
 /// The newest schema that this crate reads.
-pub const SCHEMA: u32 = 3;
+pub const SCHEMA: u32 = 4;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
@@ -408,11 +408,14 @@ impl MachineConfig {
     /// The lowest schema that is safe: machines that know only lower ones would ignore necessary settings.
     #[must_use]
     pub fn oldest_schema(&self) -> u32 {
+        let is_node = self.parts.kubernetes_ca().is_some();
+        if is_node && !is_default(&self.cluster.kubernetes.vxlan_port) {
+            return 4;
+        }
         let has_extra = self.cluster.machines.iter().any(|machine| !machine.extra.is_empty());
         if has_extra || !self.network.is_plain() || !self.network.routes.is_empty() {
             return 3;
         }
-        let is_node = self.parts.kubernetes_ca().is_some();
         if is_node && !self.cluster.kubernetes.is_safe_to_ignore() { 2 } else { 1 }
     }
 

@@ -236,7 +236,8 @@ fn flannel(config: &MachineConfig) -> Value {
     json!({
         "Network": config.cluster.pod_subnet.trunc().to_string(),
         "EnableNFTables": true,
-        "Backend": { "Type": "vxlan" },
+        // Also the default: without a port, flannel keeps an interface that has another one.
+        "Backend": { "Type": "vxlan", "Port": config.cluster.kubernetes.vxlan_port },
     })
 }
 

@@ -500,3 +500,15 @@ fn services_that_another_network_plugin_replaces_are_off() {
     config.cluster.kubernetes.network_plugin = NetworkPlugin::None;
     assert_eq!(off(&config), ["kube-proxy", "flannel", "network-policies"]);
 }
+
+#[test]
+fn flannel_uses_the_port_of_the_config_and_older_machines_refuse_another_one() {
+    let port = |config: &MachineConfig| {
+        let file = text(&render(config, NodeIdentity::None), &kubernetes("flannel.json"));
+        serde_json::from_str::<serde_json::Value>(&file).unwrap()["Backend"]["Port"].as_u64()
+    };
+    let mut config = config(Part::Worker);
+    assert_eq!((port(&config), config.oldest_schema()), (Some(8472), 1));
+    config.cluster.kubernetes.vxlan_port = 4790.try_into().unwrap();
+    assert_eq!((port(&config), config.oldest_schema()), (Some(4790), 4));
+}

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 use machine_config::Part;
-use machine_config::kubernetes::NetworkPlugin;
+use machine_config::kubernetes::{NetworkPlugin, VxlanPort};
 use machine_config::link::{Bond, CardSelector, DEFAULT_MTU, Link, MACHINES, Route, Traffic, card_owners};
 
 use super::checks::is_host;
@@ -30,6 +30,11 @@ pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
     subnets(network, errors);
     extra_networks(plan, errors);
     addresses(plan, errors);
+    if plan.kubernetes.network_plugin == NetworkPlugin::None
+        && plan.kubernetes.vxlan_port != VxlanPort::default()
+    {
+        errors.add("kubernetes.vxlan-port", "your own network plugin chooses its port: set it there");
+    }
     for (n, machine) in plan.machines.iter().enumerate() {
         numbers(&format!("machine.{n}"), machine.vlan.unwrap_or(0), None, errors);
         for problem in shared_cards(network, machine).into_iter().chain(traffic(network, machine)) {
