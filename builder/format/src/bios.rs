@@ -18,9 +18,13 @@ pub const CONFIG_TEXT: &str = include_str!("grub.cfg");
 const SECTOR: usize = 512;
 /// The space for boot code in the first sector of a disk.
 const BOOT_CODE: usize = 440;
-/// The status byte of the first partition in the MBR. Some BIOSes skip disks without an active partition; UEFI ignores it.
-const STATUS_AT: u64 = 446;
+/// The first two entries of the MBR's partition table. Each begins with its status.
+const PROTECTIVE_AT: usize = 446;
+const SECOND_AT: usize = 462;
 const ACTIVE: u8 = 0x80;
+/// Some BIOSes skip disks without an active partition, but UEFI firmware from before July 2021 ignores the GPT if the
+/// protective entry is active. So the flag is on an entry of the unused type 0, which covers the first sector.
+const ACTIVE_ENTRY: [u8; 16] = [ACTIVE, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1, 0, 0, 0];
 /// Place of GRUB's core image: behind the partition table and its spare place.
 const CORE_AT: u64 = 64 << 10;
 
@@ -68,8 +72,28 @@ pub fn write_core(disk: &mut (impl Write + Seek), loader: &[u8]) -> io::Result<(
 pub fn write_boot_code(disk: &mut (impl Write + Seek), loader: &[u8]) -> io::Result<()> {
     disk.rewind()?;
     disk.write_all(loader.get(..BOOT_CODE).unwrap_or_default())?;
-    disk.seek(SeekFrom::Start(STATUS_AT))?;
-    disk.write_all(&[ACTIVE])
+    write_active_flag(disk)
+}
+
+/// Marks the disk as bootable for a BIOS, in the way that UEFI accepts. The disk has an active entry after each write.
+///
+/// # Errors
+/// If writing fails.
+pub fn write_active_flag(disk: &mut (impl Write + Seek)) -> io::Result<()> {
+    disk.seek(SeekFrom::Start(SECOND_AT as u64))?;
+    disk.write_all(&ACTIVE_ENTRY)?;
+    disk.seek(SeekFrom::Start(PROTECTIVE_AT as u64))?;
+    disk.write_all(&[0])
+}
+
+/// Whether a first sector has the active protective entry of earlier versions, and space for the flag's own entry.
+#[must_use]
+pub fn has_misplaced_flag(sector: &[u8]) -> bool {
+    const PROTECTIVE: u8 = 0xee;
+    let entry = |at: usize| sector.get(at..).and_then(<[u8]>::first_chunk::<16>);
+    has_boot_code(sector)
+        && matches!(entry(PROTECTIVE_AT), Some([ACTIVE, _, _, _, PROTECTIVE, ..]))
+        && entry(SECOND_AT).is_some_and(|second| *second == [0; 16] || *second == ACTIVE_ENTRY)
 }
 
 /// Whether a BIOS can boot from the disk, by its first sector.
@@ -168,8 +192,20 @@ mod tests {
         assert!(has_boot_code(&disk));
         let changed: Vec<usize> = (0..disk.len()).filter(|at| disk[*at] != 0xa5).collect();
         let core = CORE_AT as usize;
-        let expected = (0..BOOT_CODE).chain([STATUS_AT as usize]).chain(core..core + 3 * SECTOR);
+        let expected = (0..BOOT_CODE)
+            .chain([PROTECTIVE_AT])
+            .chain(SECOND_AT..SECOND_AT + 16)
+            .chain(core..core + 3 * SECTOR);
         assert!(changed.into_iter().eq(expected));
         assert!(super::loader(&[0; SECTOR], &[0; 512 << 10]).is_err(), "too large for its place");
+    }
+
+    #[test]
+    fn the_protective_entry_is_not_active_but_another_one_is() {
+        let mut disk = Cursor::new(vec![0; 1 << 20]);
+        crate::disk::write_protective_mbr(&mut disk, 512).unwrap();
+        write_boot_code(&mut disk, &loader(&[0xee; SECTOR], &[0xdd; 3 * SECTOR]).unwrap()).unwrap();
+        let entries = disk.get_ref()[446..510].chunks(16).map(|entry| (entry[0], entry[4]));
+        assert_eq!(entries.collect::<Vec<_>>(), [(0, 0xee), (0x80, 0), (0, 0), (0, 0)]);
     }
 }

@@ -4,6 +4,7 @@
 //! again, and the agent starts over.
 
 mod boot_entry;
+mod mbr;
 mod write;
 
 use std::fs::{self, File};
@@ -86,6 +87,16 @@ pub fn run() -> Result<(), InstallError> {
     let PlainConfig { install, .. } = machine::load_plain()?;
     let mut notifier = Notifier::from_environment();
     let node = disks::node(disk);
+    if bootable == Some(true) {
+        match File::options().read(true).write(true).open(&node).and_then(|mut disk| mbr::repair(&mut disk)) {
+            Ok(true) => {
+                notifier.status(&format!("repaired the MBR of {} for older UEFI firmware", node.display()))
+            }
+            Ok(false) => {}
+            // The disk boots as before, and the next boot tries again.
+            Err(error) => tracing::warn!(disk = %node.display(), %error, "repairing the MBR"),
+        }
+    }
     match task(bootable, has_medium, install) {
         Task::Nothing => {}
         Task::SuggestRemoval => notifier.status(&format!(
