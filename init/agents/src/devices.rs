@@ -9,8 +9,11 @@ use node_common::notify::Notifier;
 use node_sys::module::DeviceEvents;
 
 /// Modules that neither a device nor a system call asks for: filtering of bridged traffic (Services on the pod's own
-/// node), the sysctls of connection tracking, and the log of kernel panics.
-const ALWAYS: [&str; 3] = ["br_netfilter", "nf_conntrack", "ramoops"];
+/// node), and the sysctls of connection tracking.
+const ALWAYS: [&str; 2] = ["br_netfilter", "nf_conntrack"];
+/// Keep the log of a kernel panic. The kernel uses only the first one that works: UEFI's variables survive power cuts,
+/// and do not depend on the layout of memory.
+const PSTORE: [&str; 2] = ["efi_pstore", "ramoops"];
 /// Pause after an error of the socket, so that a permanent one takes no CPU.
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
@@ -34,7 +37,7 @@ pub fn run() -> Result<(), DevicesError> {
             thread::park();
         }
     };
-    for name in ALWAYS {
+    for name in ALWAYS.into_iter().chain(PSTORE) {
         report(modules.load(name).err());
     }
     report(modules.load_drivers());

@@ -174,6 +174,8 @@ impl Snapshot {
 
 /// Writes the reason of a reboot where the next boot finds it: to the kernel log, which pstore keeps, and to pstore.
 pub(crate) fn keep_reason(text: &str) {
+    // Otherwise the firmware's flash gets the log only after a panic, which spares it a write at each shutdown.
+    let _ = std::fs::write("/sys/module/printk/parameters/always_kmsg_dump", "1");
     for device in ["/dev/kmsg", "/dev/pmsg0"] {
         // Without pstore the reason is only on the console.
         let _ = std::fs::OpenOptions::new().write(true).open(device).and_then(|mut device| {

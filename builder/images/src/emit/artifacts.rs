@@ -11,11 +11,9 @@ use super::slot::{Slot, SlotImage};
 /// `panic=10` leaves ten seconds to read the console before the reboot. `oops=panic` makes a new version that fails before
 /// PID 1 runs end its trial.
 ///
-/// ramoops keeps the kernel log of a panic or shutdown in 1 MiB of memory that survives a warm reboot. The address is
-/// fixed: KASLR avoids `memmap=` regions, but not `reserve_mem=`, and the latter may move at the next boot.
-/// 96 MiB exists on every machine, lies above the area where the kernel unpacks itself, and below the memory that boot
-/// loaders fill from the top. `!` (protected) instead of `$` (reserved), because GRUB expands `$`. Firmware that clears
-/// memory at a reset loses the log.
+/// With a BIOS, ramoops keeps the kernel log of a panic or shutdown in 1 MiB of memory that survives a warm reboot. The
+/// kernel chooses the place. A fixed one (`memmap=`) is unknown to firmware and boot loaders, which may put the kernel
+/// there, and it turns physical KASLR off. The log is lost if the place moves, or firmware clears the memory.
 ///
 /// `bdev_allow_write_mounted=1` lets Kubernetes enlarge mounted file systems with resize2fs. Debian's kernel allows that by
 /// default, the lab's does not.
@@ -50,20 +48,17 @@ mod tests {
         value
     }
 
-    fn hex(text: &str) -> u64 {
-        u64::from_str_radix(text.strip_prefix("0x").unwrap(), 16).unwrap()
+    #[test]
+    fn ramoops_gets_memory_that_the_kernel_has_found_free() {
+        assert_eq!(value("reserve_mem").rsplit(':').next(), Some(value("ramoops.mem_name")));
+        for option in ["nokaslr", "memmap", "mem_address", "$"] {
+            assert!(!CMDLINE.contains(option), "{option}");
+        }
     }
 
     #[test]
-    fn ramoops_memory_is_reserved_and_exists_on_the_smallest_machine() {
-        let (size, address) = value("memmap").split_once('!').unwrap();
-        assert_eq!((size, hex(address)), ("1M", hex(value("ramoops.mem_address"))));
-        assert_eq!(hex(value("ramoops.mem_size")), 1 << 20);
-        assert!(hex(address) >= 64 << 20, "the kernel unpacks itself below");
-        assert!(hex(address) < 128 << 20, "memory of the smallest machine");
-        for option in ["nokaslr", "reserve_mem", "mem_name", "$"] {
-            assert!(!CMDLINE.contains(option), "{option}");
-        }
+    fn ordinary_shutdowns_do_not_write_to_the_flash_of_the_firmware() {
+        assert!(!CMDLINE.contains("always_kmsg_dump"));
     }
 
     #[test]
