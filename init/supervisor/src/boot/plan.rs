@@ -70,14 +70,12 @@ pub(super) const DIRECTORIES: [&str; 4] =
     ["/run/slipway", "/run/slipway/etc", "/run/slipway/overlays", "/run/lock"];
 
 /// Kernel settings, by their path below /proc/sys. Set again when drivers were loaded, because modules add settings.
-pub(super) const SYSCTLS: [(&str, &str, Need); 45] = [
+pub(super) const SYSCTLS: [(&str, &str, Need); 44] = [
     // The kubelet refuses to start with others (protectKernelDefaults).
     ("vm/overcommit_memory", "1", Need::Required),
     ("vm/panic_on_oom", "0", Need::Required),
     ("kernel/panic", "10", Need::Required),
     ("kernel/panic_on_oops", "1", Need::Required),
-    // The NMI button of a server makes a hung kernel panic and write its log to pstore.
-    ("kernel/unknown_nmi_panic", "1", Need::Optional),
     ("kernel/keys/root_maxkeys", "1000000", Need::Required),
     ("kernel/keys/root_maxbytes", "25000000", Need::Required),
     // Pods are reached through the node.
