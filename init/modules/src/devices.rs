@@ -18,6 +18,8 @@ pub(super) fn modaliases(sysfs: &Path) -> Vec<String> {
     };
     let buses = list(&sysfs.join("bus")).into_iter().map(|bus| bus.join("devices"));
     let devices = buses.chain(list(&sysfs.join("class"))).flat_map(|directory| list(&directory));
+    // All CPUs share one file, outside their bus. It selects the fast versions of ciphers and hashes, KVM and EDAC.
+    let devices = [sysfs.join("devices/system/cpu")].into_iter().chain(devices);
     let texts = devices.filter_map(|device| fs::read_to_string(device.join("modalias")).ok());
     texts.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).collect()
 }
@@ -56,10 +58,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn devices_are_sorted_by_address_and_those_without_modalias_left_out() {
+    fn the_cpu_and_all_devices_with_a_modalias_are_listed_by_address() {
         let sysfs = tempfile::tempdir().unwrap();
         for (device, modalias) in [
             ("class/input/event0", None),
+            ("bus/cpu/devices/cpu0", None),
+            ("devices/system/cpu", Some("cpu:type:x86\n")),
             ("class/input/input0", Some("input:b0019\n")),
             ("bus/pci/devices/0000:00:03.0", Some("pci:second\n")),
             ("bus/pci/devices/0000:00:02.0", Some("pci:first\n")),
@@ -71,7 +75,10 @@ mod tests {
                 fs::write(directory.join("modalias"), text).unwrap();
             }
         }
-        assert_eq!(modaliases(sysfs.path()), ["acpi:PNP0C0C:", "pci:first", "pci:second", "input:b0019"]);
+        assert_eq!(
+            modaliases(sysfs.path()),
+            ["cpu:type:x86", "acpi:PNP0C0C:", "pci:first", "pci:second", "input:b0019"]
+        );
     }
 
     #[test]

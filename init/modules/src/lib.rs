@@ -165,7 +165,9 @@ impl ModuleError {
     #[must_use]
     pub fn is_harmless(&self) -> bool {
         const ENODEV: i32 = 19;
-        matches!(self, Self::Load { source, .. } if source.raw_os_error() == Some(ENODEV))
+        /// From KVM, if firmware has disabled virtualization.
+        const EOPNOTSUPP: i32 = 95;
+        matches!(self, Self::Load { source, .. } if matches!(source.raw_os_error(), Some(ENODEV | EOPNOTSUPP)))
     }
 }
 
