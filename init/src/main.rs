@@ -2,6 +2,7 @@
 
 mod stage1;
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -12,10 +13,12 @@ fn main() -> ExitCode {
     let mut arguments = std::env::args();
     let program = arguments.next().unwrap_or_default();
     let arguments: Vec<String> = arguments.collect();
-    match Path::new(&program).file_name() {
+    match Path::new(&program).file_name().and_then(OsStr::to_str) {
         Some(name) if name == modules::PROGRAM => return modules::main(&arguments),
         Some(name) if name == agents::pod_address::PROGRAM => return agents::pod_address::main(),
-        Some(name) if name == agents::guest::SHUTDOWN => return agents::guest::shutdown(&arguments),
+        Some(name) if agents::power::PROGRAMS.contains(&name) => {
+            return agents::power::main(name, &arguments);
+        }
         _ => {}
     }
     match arguments.split_first() {

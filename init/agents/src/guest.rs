@@ -2,16 +2,12 @@
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::Command;
 use std::time::Duration;
 use std::{fs, io, thread};
 
 use machine_config::system::GuestAgent;
-use node_common::control::message::{Answer, Order, Request, ShutdownKind};
-use node_common::control::{CONTROL, client};
 
-/// Name of the link to this program, which QEMU's agent runs.
-pub const SHUTDOWN: &str = "shutdown";
 /// A port can be added to a running VM.
 const PORT_POLL: Duration = Duration::from_secs(5);
 /// Without the commands that run programs and read or write files.
@@ -48,19 +44,5 @@ pub fn vmware() -> io::Result<()> {
     tracing::info!("this machine does not run on VMware");
     loop {
         thread::park();
-    }
-}
-
-/// `shutdown -r` reboots. All other arguments switch the machine off.
-pub fn shutdown(arguments: &[String]) -> ExitCode {
-    let kind =
-        if arguments.iter().any(|word| word == "-r") { ShutdownKind::Reboot } else { ShutdownKind::PowerOff };
-    let order = Order::Shutdown { kind, reason: "requested by the program shutdown".to_owned(), now: false };
-    match client::ask(Path::new(CONTROL), &Request::Do(order)) {
-        Ok(Answer::Accepted { .. }) => ExitCode::SUCCESS,
-        other => {
-            eprintln!("{SHUTDOWN}: asking PID 1: {other:?}");
-            ExitCode::FAILURE
-        }
     }
 }

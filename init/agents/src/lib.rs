@@ -16,6 +16,7 @@ pub mod machine;
 pub mod network;
 pub mod pki;
 pub mod pod_address;
+pub mod power;
 pub mod probe;
 pub mod probed;
 pub mod pstore;
