@@ -3,6 +3,7 @@
 //! It begins with six lines of text: the format, the four lines of a minisign signature, and the header in JSON. A machine
 //! gets all up to the end of the index, and asks for the blocks that it does not have.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read, Write};
 
 use jiff::Timestamp;
@@ -21,6 +22,11 @@ const LINE_MAX: u64 = 4096;
 /// Digests in an index: enough for a slot and an ESP.
 const BLOCKS_MAX: u64 = 384 << 10;
 
+/// The architecture of updates that name none.
+pub const X86_64: &str = "x86-64";
+/// Precedes the optional components in the signature's trusted comment.
+const COMPONENTS: &str = "components=";
+
 /// Older machines read it, too. So new fields must be safe to ignore, or the first line gets another number. Machines of 35c7354
 /// refuse fields that they do not know: a new field is left out where it has its default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +34,13 @@ const BLOCKS_MAX: u64 = 384 << 10;
 pub struct Header {
     pub role: String,
     pub version: String,
+    /// As Rust names it, with `-` for `_`.
+    #[serde(default = "x86_64", skip_serializing_if = "is_x86_64")]
+    pub arch: String,
+    /// The optional components in the slot, or `None` for updates that do not tell. So an empty list must be written, too,
+    /// which 35c7354 would refuse in the JSON. The list is in the trusted comment, which the signature covers as well.
+    #[serde(skip)]
+    pub components: Option<BTreeSet<String>>,
     /// Machines refuse a lower generation than they have had.
     pub generation: u64,
     pub expires: Timestamp,
@@ -46,6 +59,14 @@ pub struct Header {
     pub is_signed: bool,
     /// Digest of the index.
     pub index: Digest,
+}
+
+fn x86_64() -> String {
+    X86_64.to_owned()
+}
+
+fn is_x86_64(arch: &str) -> bool {
+    arch == X86_64
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -85,8 +106,14 @@ impl SignedHeader {
     /// # Errors
     /// If it is invalid, or the update too large.
     pub fn parse(&self) -> Result<Header, UpdateError> {
-        let header: Header = serde_json::from_str(&self.text)?;
+        let header = Header { components: self.components(), ..serde_json::from_str(&self.text)? };
         if header.blocks() > BLOCKS_MAX { Err(UpdateError::TooLarge) } else { Ok(header) }
+    }
+
+    fn components(&self) -> Option<BTreeSet<String>> {
+        let comment = self.signature.lines().nth(2)?;
+        let list = comment.split(' ').find_map(|word| word.strip_prefix(COMPONENTS))?;
+        Some(list.split_terminator(',').map(str::to_owned).collect())
     }
 }
 
@@ -125,6 +152,14 @@ pub fn write_head(to: &mut impl Write, signed: &SignedHeader, index: &[u8]) -> i
 }
 
 impl Header {
+    /// The trusted comment for the signature.
+    #[must_use]
+    pub fn comment(&self) -> String {
+        let list = |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(",");
+        let components = self.components.as_ref().map(|names| format!(" {COMPONENTS}{}", list(names)));
+        format!("update {} {}{}", self.role, self.version, components.unwrap_or_default())
+    }
+
     /// Blocks of the slot. Those of the kernel follow.
     #[must_use]
     pub fn slot_blocks(&self) -> u64 {
@@ -159,6 +194,8 @@ mod tests {
         Header {
             role: "worker".to_owned(),
             version: "1.0+ab".to_owned(),
+            arch: x86_64(),
+            components: None,
             generation: 1_766_406_115,
             expires: "2027-01-01T00:00:00Z".parse().unwrap(),
             kubernetes: Some("1.36.8".to_owned()),
@@ -194,6 +231,29 @@ mod tests {
         assert_eq!((found.slot_blocks(), found.blocks(), digests.len()), (2, 4, 4));
         assert_eq!(found, header(&index));
         assert_eq!(digests[1].as_bytes()[0], 32);
+    }
+
+    #[test]
+    fn architecture_and_components_read_back() {
+        for (arch, components) in
+            [(X86_64, None), (X86_64, Some(vec![])), ("aarch64", Some(vec!["a", "b-c"]))]
+        {
+            let components = components.map(|names| names.into_iter().map(str::to_owned).collect());
+            let header = Header { arch: arch.to_owned(), components, ..header(b"") };
+            let signature = format!("{COMMENT}A\ntrusted comment: {}\nB\n", header.comment());
+            let signed = SignedHeader { signature, text: serde_json::to_string(&header).unwrap() };
+            assert_eq!(signed.parse().unwrap(), header);
+        }
+    }
+
+    #[test]
+    fn the_json_for_x86_64_has_only_fields_that_the_first_release_knows() {
+        let header = Header { components: Some(["a".to_owned()].into()), ..header(b"") };
+        let json = serde_json::to_value(header).unwrap();
+        let known = "role version generation expires kubernetes etcd root slot kernel is-signed index";
+        for field in json.as_object().unwrap().keys() {
+            assert!(known.split(' ').any(|name| name == field), "{field}");
+        }
     }
 
     #[test]

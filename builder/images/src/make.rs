@@ -137,6 +137,7 @@ fn make_media(
         signer: Arc::clone(signer),
         kubernetes: version("kubernetes-"),
         etcd: version("etcd"),
+        components: role.0.role.optional_components(),
     });
     let files = BootFiles { release, ..files };
     let mut made = Vec::new();

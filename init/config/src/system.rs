@@ -67,6 +67,18 @@ impl System {
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
+
+    /// The optional components that an image needs for these settings.
+    #[must_use]
+    pub fn components(&self) -> BTreeSet<String> {
+        self.guest_agents.iter().map(|agent| agent.name().to_owned()).collect()
+    }
+
+    /// Whether [`Self::components`] may have this name.
+    #[must_use]
+    pub fn is_optional_component(name: &str) -> bool {
+        [GuestAgent::Qemu, GuestAgent::Vmware].iter().any(|agent| agent.name() == name)
+    }
 }
 
 /// A name in `/etc/hosts`, in lower case.

@@ -1,5 +1,6 @@
 //! The files that boot media have in common.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -107,6 +108,8 @@ pub struct Release {
     /// Versions of components, which decide the order in which machines are upgraded.
     pub kubernetes: Option<String>,
     pub etcd: Option<String>,
+    /// The optional ones.
+    pub components: BTreeSet<String>,
 }
 
 pub(super) fn open(path: &Path) -> Result<File> {

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, BufWriter, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use image_format::update::{Header, SignedHeader, for_each_block, write_head};
+use image_format::update::{Header, SignedHeader, X86_64, for_each_block, write_head};
 use image_format::{Digest, uki};
 use jiff::{SignedDuration, Timestamp};
 use trust::signing::SigningKey;
@@ -17,7 +17,7 @@ use crate::bundle::Bundle;
 const VALID: SignedDuration = SignedDuration::from_hours(90 * 24);
 
 pub(super) fn write(files: &BootFiles, directory: &Path) -> Result<()> {
-    let Release { signer, kubernetes, etcd } =
+    let Release { signer, kubernetes, etcd, components } =
         files.release.as_ref().context("an update needs a signing key")?;
     let (generation, expires) = dates()?;
     let mut index = Vec::new();
@@ -32,6 +32,8 @@ pub(super) fn write(files: &BootFiles, directory: &Path) -> Result<()> {
     let header = Header {
         role: files.role.clone(),
         version: files.version.clone(),
+        arch: X86_64.to_owned(),
+        components: Some(components.clone()),
         generation,
         expires,
         kubernetes: kubernetes.clone(),
@@ -62,7 +64,7 @@ fn dates() -> Result<(u64, Timestamp)> {
 
 fn sign(header: &Header, signer: &SigningKey) -> Result<SignedHeader> {
     let text = format!("{}\n", serde_json::to_string(header)?);
-    let signature = signer.sign(text.as_bytes(), &format!("update {} {}", header.role, header.version))?;
+    let signature = signer.sign(text.as_bytes(), &header.comment())?;
     Ok(SignedHeader { signature, text })
 }
 
@@ -135,7 +137,12 @@ mod tests {
             loader: PathBuf::new(),
             bios_loader: PathBuf::new(),
             uki: kernel,
-            release: Some(Release { signer: Arc::new(signer), kubernetes: None, etcd: None }),
+            release: Some(Release {
+                signer: Arc::new(signer),
+                kubernetes: None,
+                etcd: None,
+                components: ["agent".to_owned()].into(),
+            }),
         }
     }
 
@@ -154,7 +161,11 @@ mod tests {
 
         let path = directory.path().join("worker.update");
         let signed = SignedHeader::read(&mut &fs::read(&path).unwrap()[..]).unwrap();
-        envelope::check(&signed.signature, signed.text.as_bytes(), &[public]).unwrap();
+        let keys = [public];
+        envelope::check(&signed.signature, signed.text.as_bytes(), &keys).unwrap();
+        assert_eq!(signed.parse().unwrap().components, Some(["agent".to_owned()].into()));
+        let other_components = signed.signature.replace("=agent", "=agent,more");
+        assert!(envelope::check(&other_components, signed.text.as_bytes(), &keys).is_err());
         assert_eq!(Bundle::open(&path).unwrap().header().role, "worker");
         let bytes = fs::read(&path).unwrap();
         for (length, flipped) in [(bytes.len(), bytes.len() - 1), (bytes.len() - BLOCK, 0), (5000, 0)] {
@@ -180,6 +191,7 @@ mod tests {
         envelope::check(&signed.signature, signed.text.as_bytes(), &[other.public().unwrap()]).unwrap();
         assert_eq!(*Bundle::open(&path).unwrap().header(), header);
         assert_eq!((header.root, header.index), (before.header().root, before.header().index));
+        assert_eq!(header.components, before.header().components);
         assert!(header.generation >= before.header().generation);
     }
 

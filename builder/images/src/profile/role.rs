@@ -71,6 +71,13 @@ struct RawRole {
 }
 
 impl Role {
+    /// The components that only some configs need, however they got into the role.
+    #[must_use]
+    pub fn optional_components(&self) -> BTreeSet<String> {
+        let names = self.components.iter().map(ComponentName::as_str);
+        names.filter(|name| System::is_optional_component(name)).map(str::to_owned).collect()
+    }
+
     /// Adds the settings of a cluster that are a part of its images.
     pub fn add_system(&mut self, system: &System) -> anyhow::Result<()> {
         self.kernel_arguments.clone_from(&system.kernel_arguments);
@@ -204,5 +211,14 @@ mod tests {
         let roles = shipped().unwrap();
         assert_eq!(roles["stacked"].parts, [Part::Etcd, Part::ControlPlane].into());
         assert_eq!(roles["single"].parts, [Part::Etcd, Part::ControlPlane, Part::Worker].into());
+    }
+
+    #[test]
+    fn a_role_has_the_optional_components_that_its_cluster_needs() {
+        let mut role = shipped().unwrap()["lb"].clone();
+        assert!(role.optional_components().is_empty());
+        let system: System = toml::from_str("guest-agents = ['qemu', 'vmware']").unwrap();
+        role.add_system(&system).unwrap();
+        assert_eq!((role.optional_components(), system.components().len()), (system.components(), 2));
     }
 }

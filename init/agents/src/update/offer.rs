@@ -1,5 +1,7 @@
 //! Decides whether a machine accepts an update, before anything is written.
 
+use std::collections::BTreeSet;
+
 use image_format::Digest;
 use image_format::disk::{ESP, SLOT_A};
 use image_format::kernel_name::{KernelName, KernelState};
@@ -10,6 +12,9 @@ use jiff::Timestamp;
 #[derive(Debug, Clone)]
 pub(super) struct Machine {
     pub(super) role: String,
+    pub(super) arch: String,
+    /// The optional components that its config needs.
+    pub(super) components: BTreeSet<String>,
     pub(super) now: Timestamp,
     pub(super) running: KernelName,
     /// The root hash of the running slot.
@@ -26,6 +31,13 @@ pub(super) enum Refusal {
     OnTrial,
     #[error("the update is for the role {update}, this machine has the role {machine}")]
     Role { update: String, machine: String },
+    #[error("the update is for the architecture {update}, this machine has {machine}")]
+    Architecture { update: String, machine: String },
+    #[error(
+        "the update lacks {}, which this machine's config needs: build it with `slipway build --cluster`",
+        .0.join(", ")
+    )]
+    Components(Vec<String>),
     #[error("the update has expired on {0}: sign it again with `slipway keys sign`")]
     Expired(Timestamp),
     #[error(
@@ -50,6 +62,14 @@ pub(super) fn check(update: &Header, machine: &Machine) -> Result<(), Refusal> {
     }
     if update.role != machine.role {
         return Err(Refusal::Role { update: update.role.clone(), machine: machine.role.clone() });
+    }
+    if update.arch != machine.arch {
+        return Err(Refusal::Architecture { update: update.arch.clone(), machine: machine.arch.clone() });
+    }
+    let missing = update.components.iter().flat_map(|present| machine.components.difference(present));
+    let missing: Vec<String> = missing.cloned().collect();
+    if !missing.is_empty() {
+        return Err(Refusal::Components(missing));
     }
     if update.expires <= machine.now {
         return Err(Refusal::Expired(update.expires));
@@ -78,6 +98,8 @@ mod tests {
     fn machine() -> Machine {
         Machine {
             role: "worker".to_owned(),
+            arch: "x86-64".to_owned(),
+            components: BTreeSet::new(),
             now: "2026-12-01T00:00:00Z".parse().unwrap(),
             running: KernelName { generation: 5, state: KernelState::Good },
             root: Digest::of(b"running"),
@@ -90,6 +112,8 @@ mod tests {
         Header {
             role: "worker".to_owned(),
             version: "2".to_owned(),
+            arch: "x86-64".to_owned(),
+            components: None,
             generation: 8,
             expires: "2027-01-01T00:00:00Z".parse().unwrap(),
             kubernetes: None,
@@ -111,6 +135,7 @@ mod tests {
             check(&update, &machine()).unwrap_err()
         };
         assert!(matches!(refusal(|update| update.role = "etcd".to_owned()), Refusal::Role { .. }));
+        assert!(matches!(refusal(|update| update.arch = "aarch64".to_owned()), Refusal::Architecture { .. }));
         assert!(matches!(refusal(|update| update.expires = machine().now), Refusal::Expired(_)));
         assert_eq!(refusal(|update| update.generation = 6), Refusal::Old { update: 6, highest: 7 });
         assert_eq!(refusal(|update| update.root = machine().root), Refusal::Same);
@@ -133,5 +158,16 @@ mod tests {
         let machine = Machine { is_signed: true, ..machine() };
         assert_eq!(check(&update(), &machine), Err(Refusal::Unsigned));
         assert_eq!(check(&Header { is_signed: true, ..update() }, &machine), Ok(()));
+    }
+
+    #[test]
+    fn an_update_that_lists_its_components_must_have_those_of_the_config() {
+        let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<BTreeSet<_>>();
+        let machine = Machine { components: names(&["a", "b"]), ..machine() };
+        let with = |components| check(&Header { components, ..update() }, &machine);
+        assert_eq!(with(Some(names(&["a", "b", "c"]))), Ok(()));
+        assert_eq!(with(Some(names(&["a"]))), Err(Refusal::Components(vec!["b".to_owned()])));
+        assert!(with(Some(names(&[]))).is_err());
+        assert_eq!(with(None), Ok(()), "an update of an earlier release");
     }
 }

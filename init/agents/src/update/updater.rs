@@ -218,6 +218,8 @@ impl Updater {
         let Kernels { running, .. } = system.kernels()?;
         let machine = Machine {
             role: system.image.role.to_string(),
+            arch: env::consts::ARCH.replace('_', "-"),
+            components: needed_components(),
             now: Timestamp::now().max(system.image.built),
             running: running.name,
             root: system.root,
@@ -388,6 +390,18 @@ impl Updater {
             let order = Order::Shutdown { kind: ShutdownKind::Reboot, reason, now: false };
             ask(&Request::Do(order))?;
             return Ok(());
+        }
+    }
+}
+
+/// The optional components of the machine's config.
+fn needed_components() -> BTreeSet<String> {
+    match crate::machine::load_plain() {
+        Ok(config) => config.system.components(),
+        Err(error) => {
+            // An upgrade may be the repair.
+            tracing::warn!(%error, "the update's components are not checked");
+            BTreeSet::new()
         }
     }
 }

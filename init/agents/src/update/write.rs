@@ -90,6 +90,8 @@ mod tests {
             Header {
                 role: String::new(),
                 version: String::new(),
+                arch: String::new(),
+                components: None,
                 generation: self.generation,
                 expires: jiff::Timestamp::MAX,
                 kubernetes: None,
