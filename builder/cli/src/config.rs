@@ -86,7 +86,7 @@ struct Disk {
     /// Directory of the cluster
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: PathBuf,
-    /// Disk image to write. Default: MACHINE-config.img
+    /// Disk image to write. Default: MACHINE-config.img, or MACHINE-config.iso
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Kind of volume
@@ -103,6 +103,8 @@ enum DiskFormat {
     Nocloud,
     /// FAT with the label config-2, as OpenStack makes it
     ConfigDrive,
+    /// ISO 9660 with the label cidata, for the CD drives of VMware, Hyper-V and management controllers
+    Iso,
 }
 
 #[derive(Debug, clap::Args)]
@@ -202,21 +204,26 @@ fn disk(args: &Disk) -> Result<()> {
     let envelope = fs::read(&path).with_context(|| {
         format!("reading {} (the directory has one file per machine of the cluster)", path.display())
     })?;
-    let output = args.output.clone().unwrap_or_else(|| format!("{}-config.img", args.machine).into());
+    let (extension, usage) = match args.format {
+        DiskFormat::Iso => ("iso", "as a CD"),
+        _ => ("img", "as a disk, or write it to a USB stick with dd"),
+    };
+    let output = args.output.clone().unwrap_or_else(|| format!("{}-config.{extension}", args.machine).into());
     // The config has secrets: this creates the file with the right permissions.
     private_file::write(&output, b"", Readers::Owner)?;
-    let write = |kind| {
-        let image = config_disk::with_user_data(kind, args.machine.as_str(), &envelope)
-            .context("making the volume")?;
+    let write = |image: std::io::Result<Vec<u8>>| {
+        let image = image.with_context(|| format!("making the volume for {}", output.display()))?;
         private_file::write(&output, &image, Readers::Owner)
     };
+    let machine = args.machine.as_str();
     match args.format {
         DiskFormat::Slipway => config_disk::write(&output, &envelope)?,
-        DiskFormat::Nocloud => write(NO_CLOUD)?,
-        DiskFormat::ConfigDrive => write(CONFIG_DRIVE)?,
+        DiskFormat::Nocloud => write(config_disk::with_user_data(NO_CLOUD, machine, &envelope))?,
+        DiskFormat::ConfigDrive => write(config_disk::with_user_data(CONFIG_DRIVE, machine, &envelope))?,
+        DiskFormat::Iso => write(config_disk::iso(machine, &envelope))?,
     }
     eprintln!(
-        "written: {} (attach it to {} as a disk, or write it to a USB stick with dd; it is needed only until the machine has started)",
+        "written: {} (attach it to {} {usage}; it is needed only until the machine has started)",
         output.display(),
         args.machine
     );

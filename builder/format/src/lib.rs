@@ -23,6 +23,7 @@ pub mod erofs;
 pub mod esp;
 #[cfg(feature = "gpt")]
 pub mod fat;
+pub mod iso9660;
 #[cfg(feature = "gpt")]
 pub mod kernel_name;
 #[cfg(feature = "author")]

@@ -1,11 +1,12 @@
-//! Writes a machine's config disk: an ext4 image with the signed config, or a FAT image with it as user data.
+//! Writes a machine's config disk: an ext4 image with the signed config, or a FAT or ISO image with it as user data.
 
 use std::io::{self, Cursor, Write as _};
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use fatfs::{FileSystem, FormatVolumeOptions, FsOptions};
-use image_format::user_data::Volume;
+use image_format::iso9660;
+use image_format::user_data::{NO_CLOUD, Volume};
 use mkext4::sink::FileSink;
 use mkext4::{FsBuilder, Meta, Options, ROOT};
 
@@ -48,8 +49,7 @@ pub fn with_user_data(kind: Volume, machine: &str, envelope: &[u8]) -> io::Resul
     label.as_mut_slice().write_all(kind.label.to_ascii_uppercase().as_bytes())?;
     fatfs::format_volume(Cursor::new(&mut image), FormatVolumeOptions::new().volume_label(label))?;
     let volume = FileSystem::new(Cursor::new(&mut image), FsOptions::new())?;
-    // Machines do not read it, but both formats require it.
-    let meta_data = serde_json::json!({ "instance-id": machine, "uuid": machine }).to_string();
+    let meta_data = meta_data(machine);
     for (path, bytes) in [(kind.user_data, envelope), (kind.meta_data, meta_data.as_bytes())] {
         let mut names = path.split('/');
         let file = names.next_back().unwrap_or(path);
@@ -58,6 +58,17 @@ pub fn with_user_data(kind: Volume, machine: &str, envelope: &[u8]) -> io::Resul
     }
     volume.unmount()?;
     Ok(image)
+}
+
+/// A NoCloud volume for a CD drive, with the signed config `envelope`.
+pub fn iso(machine: &str, envelope: &[u8]) -> io::Result<Vec<u8>> {
+    let Volume { label, user_data, meta_data: name } = NO_CLOUD;
+    iso9660::volume(label, &[(user_data, envelope), (name, meta_data(machine).as_bytes())])
+}
+
+/// Machines do not read it, but both formats require it.
+fn meta_data(machine: &str) -> String {
+    serde_json::json!({ "instance-id": machine, "uuid": machine }).to_string()
 }
 
 #[cfg(test)]

@@ -87,4 +87,12 @@ mod tests {
             assert!((0..directory.len()).all(|length| find(&directory[..length], "user-data").is_none()));
         }
     }
+
+    #[test]
+    fn the_volume_of_slipway_config_disk_is_read() {
+        let (file, config) = (tempfile::tempfile().unwrap(), [b'x'; 5000]);
+        let image = image_format::iso9660::volume("cidata", &[("user-data", &config), ("meta-data", b"{}")]);
+        file.write_all_at(&image.unwrap(), 0).unwrap();
+        assert_eq!(super::super::user_data::read(&file, 1 << 20), Some(Ok(config.to_vec())));
+    }
 }
