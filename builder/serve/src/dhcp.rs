@@ -12,7 +12,7 @@ use ipnet::Ipv4Net;
 use machine_config::mac::Mac;
 use uuid::Uuid;
 
-use crate::firmware::{Firmware, SCRIPT, UnknownArchitecture};
+use crate::firmware::{Drivers, Firmware, SCRIPT, UnknownArchitecture};
 use crate::machine::{Identity, Machine, Machines};
 
 /// Renewals show early that a server is gone.
@@ -38,6 +38,7 @@ pub struct Service {
     pub http_port: u16,
     /// Assigns addresses, too.
     pub subnets: Vec<Subnet>,
+    pub drivers: Drivers,
 }
 
 /// The settings of machines that get their address from this server.
@@ -245,10 +246,10 @@ fn start(request: &Request<'_>, kind: MessageType, service: &Service) -> Message
 /// Names the file in the header: UEFI may damage the options behind a boot file option.
 fn set_boot_file(reply: &mut Message, firmware: Firmware, machine: Option<&Machine>, service: &Service) {
     let file = match machine {
-        Some(machine) => format!("{}/{}", machine.name, firmware.loader()),
+        Some(machine) => format!("{}/{}", machine.name, firmware.loader(service.drivers)),
         // iPXE then sends the serial number.
         None if firmware == Firmware::Ipxe => SCRIPT.to_owned(),
-        None => firmware.loader().to_owned(),
+        None => firmware.loader(service.drivers).to_owned(),
     };
     let file = match firmware.uses_http() {
         true => format!("http://{}:{}/{file}", service.address, service.http_port),
@@ -278,7 +279,12 @@ mod tests {
             resolvers: vec![SERVER],
             time_servers: vec![],
         });
-        Service { address: SERVER, http_port: 8080, subnets: subnet.into_iter().collect() }
+        Service {
+            address: SERVER,
+            http_port: 8080,
+            subnets: subnet.into_iter().collect(),
+            drivers: Drivers::default(),
+        }
     }
 
     fn request(kind: MessageType, mac: Mac, firmware: Option<(&str, u16)>) -> Message {
@@ -304,11 +310,21 @@ mod tests {
     }
 
     #[test]
+    fn ipxe_gets_its_own_drivers_on_request() {
+        let service = Service { drivers: Drivers::OfIpxe, ..service(false) };
+        for (firmware, expected) in [(BIOS, "lb1/ipxe.pxe"), (UEFI, "lb1/ipxe.efi")] {
+            let discover = request(MessageType::Discover, LB1, Some(firmware)).to_vec().unwrap();
+            let reply = answer(&discover, Port::Dhcp, &machines(), &service).unwrap();
+            assert_eq!(file(&Message::decode(&mut Decoder::new(&reply.message)).unwrap()), expected);
+        }
+    }
+
+    #[test]
     fn a_proxy_offer_has_a_boot_file_and_no_address() {
         for (firmware, expected) in [
             (BIOS, "lb1/undionly.kpxe"),
-            (UEFI, "lb1/ipxe.efi"),
-            (HTTP, "http://10.77.0.1:8080/lb1/ipxe.efi"),
+            (UEFI, "lb1/snponly.efi"),
+            (HTTP, "http://10.77.0.1:8080/lb1/snponly.efi"),
         ] {
             let offer = ask(&request(MessageType::Discover, LB1, Some(firmware)), Port::Dhcp, false).unwrap();
             assert_eq!(offer.opts().msg_type(), Some(MessageType::Offer));
@@ -335,7 +351,7 @@ mod tests {
     #[test]
     fn uefi_gets_its_boot_file_again_at_the_boot_server_port() {
         let ack = ask(&request(MessageType::Request, LB1, Some(UEFI)), Port::BootServer, false).unwrap();
-        assert_eq!((ack.opts().msg_type(), file(&ack)), (Some(MessageType::Ack), "lb1/ipxe.efi"));
+        assert_eq!((ack.opts().msg_type(), file(&ack)), (Some(MessageType::Ack), "lb1/snponly.efi"));
     }
 
     #[test]
@@ -350,7 +366,7 @@ mod tests {
     #[test]
     fn a_full_server_assigns_the_address_of_the_description() {
         let offer = ask(&request(MessageType::Discover, LB1, Some(UEFI)), Port::Dhcp, true).unwrap();
-        assert_eq!((offer.yiaddr(), file(&offer)), (LB1_ADDRESS, "lb1/ipxe.efi"));
+        assert_eq!((offer.yiaddr(), file(&offer)), (LB1_ADDRESS, "lb1/snponly.efi"));
         assert_eq!(offer.opts().get(OptionCode::ClassIdentifier), None);
         let wants = |address: Ipv4Addr, server: Ipv4Addr| {
             let mut message = request(MessageType::Request, LB1, None);

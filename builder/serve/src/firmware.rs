@@ -2,14 +2,26 @@
 
 use serde::Serialize;
 
-/// BIOS loads this by TFTP.
-const BIOS_LOADER: &str = "undionly.kpxe";
-/// UEFI loads this by TFTP or HTTP.
-const UEFI_LOADER: &str = "ipxe.efi";
 /// The script that iPXE runs.
 pub(crate) const SCRIPT: &str = "boot.ipxe";
 
-pub(crate) const LOADERS: [&str; 2] = [BIOS_LOADER, UEFI_LOADER];
+/// The builds of iPXE. BIOS loads one by TFTP, and UEFI by TFTP or HTTP.
+pub(crate) const LOADERS: [&str; 4] =
+    [BIOS_LOADER, UEFI_LOADER, BIOS_LOADER_WITH_DRIVERS, UEFI_LOADER_WITH_DRIVERS];
+const BIOS_LOADER: &str = "undionly.kpxe";
+const UEFI_LOADER: &str = "snponly.efi";
+const BIOS_LOADER_WITH_DRIVERS: &str = "ipxe.pxe";
+const UEFI_LOADER_WITH_DRIVERS: &str = "ipxe.efi";
+
+/// The drivers of network cards that iPXE uses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Drivers {
+    /// They have just loaded iPXE, so they work with the card.
+    #[default]
+    OfFirmware,
+    /// They hang on several cards of Dell, HPE and Broadcom, but help where those of the firmware are slow or defective.
+    OfIpxe,
+}
 
 /// A program that boots from the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -56,11 +68,13 @@ impl Firmware {
         if self == Self::UefiHttp { "HTTPClient" } else { "PXEClient" }
     }
 
-    pub(crate) fn loader(self) -> &'static str {
-        match self {
-            Self::Bios => BIOS_LOADER,
-            Self::UefiPxe | Self::UefiHttp => UEFI_LOADER,
-            Self::Ipxe => SCRIPT,
+    pub(crate) fn loader(self, drivers: Drivers) -> &'static str {
+        match (self, drivers) {
+            (Self::Bios, Drivers::OfFirmware) => BIOS_LOADER,
+            (Self::Bios, Drivers::OfIpxe) => BIOS_LOADER_WITH_DRIVERS,
+            (Self::UefiPxe | Self::UefiHttp, Drivers::OfFirmware) => UEFI_LOADER,
+            (Self::UefiPxe | Self::UefiHttp, Drivers::OfIpxe) => UEFI_LOADER_WITH_DRIVERS,
+            (Self::Ipxe, _) => SCRIPT,
         }
     }
 
@@ -87,11 +101,11 @@ mod tests {
     fn each_firmware_gets_a_file_that_it_can_run() {
         let pxe = b"PXEClient:Arch:00007:UNDI:003001";
         let loader = |class: &[u8], user: &[u8], architecture| {
-            Firmware::of(class, user, architecture).unwrap().map(Firmware::loader)
+            Firmware::of(class, user, architecture).unwrap().map(|found| found.loader(Drivers::default()))
         };
         assert_eq!(loader(b"PXEClient:Arch:00000:UNDI:002001", b"", Some(0)), Ok("undionly.kpxe"));
-        assert_eq!(loader(pxe, b"", Some(7)), Ok("ipxe.efi"));
-        assert_eq!(loader(b"HTTPClient:Arch:00016:UNDI:003001", b"", Some(16)), Ok("ipxe.efi"));
+        assert_eq!(loader(pxe, b"", Some(7)), Ok("snponly.efi"));
+        assert_eq!(loader(b"HTTPClient:Arch:00016:UNDI:003001", b"", Some(16)), Ok("snponly.efi"));
         assert_eq!(loader(pxe, b"iPXE", Some(7)), Ok("boot.ipxe"));
         assert_eq!(loader(pxe, b"\x04iPXE", Some(7)), Ok("boot.ipxe"));
         assert_eq!(loader(pxe, b"", Some(11)), Err(UnknownArchitecture(11)));

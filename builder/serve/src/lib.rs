@@ -17,7 +17,7 @@ mod socket;
 pub mod tftp;
 
 pub use event::{Event, Stage};
-pub use firmware::Firmware;
+pub use firmware::{Drivers, Firmware};
 pub use machine::{Identity, Machine, Machines};
 pub use port_owner::Owner;
 pub use server::{Addresses, Ports, Server, Settings};

@@ -16,6 +16,7 @@ use trust::enrolment::{Code, Disk};
 use crate::dhcp::{self, Ignored, Port, Service, Subnet};
 use crate::enrolment::Enrolments;
 use crate::event::{Event, Reporter, Stage};
+use crate::firmware::Drivers;
 use crate::http::{self, Images};
 use crate::machine::Machines;
 use crate::socket::{self, ServeError};
@@ -49,6 +50,7 @@ pub struct Settings {
     pub http_port: u16,
     /// For a server that also assigns addresses.
     pub subnets: Vec<Subnet>,
+    pub drivers: Drivers,
     pub machines: Machines,
     /// The output directory of `slipway build`.
     pub images: PathBuf,
@@ -133,6 +135,7 @@ impl Server {
                 address: settings.address,
                 http_port: settings.http_port,
                 subnets: settings.subnets,
+                drivers: settings.drivers,
             },
         });
         let mut tasks = JoinSet::new();

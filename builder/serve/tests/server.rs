@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use machine_config::mac::Mac;
-use serve::{Event, Machine, Machines, Ports, Server, Settings, Stage};
+use serve::{Drivers, Event, Machine, Machines, Ports, Server, Settings, Stage};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::{Receiver, channel};
@@ -51,6 +51,7 @@ impl Fixture {
             address: Ipv4Addr::LOCALHOST,
             http_port: 8080,
             subnets: Vec::new(),
+            drivers: Drivers::default(),
             machines: Machines(vec![machine]),
             images: directory.path().to_owned(),
             kernel_arguments: vec!["quiet".to_owned()],

@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use ::serve::dhcp::Subnet;
-use ::serve::{Event, Machine, Machines, Ports, ServeError, Server, Settings};
+use ::serve::{Drivers, Event, Machine, Machines, Ports, ServeError, Server, Settings};
 use anyhow::{Context as _, Result, anyhow};
 use fleet::cluster::{Plan, directory};
 use state::{Command, State};
@@ -43,6 +43,9 @@ pub struct Args {
     /// Add an argument to the kernel's command line; repeat for more
     #[arg(long, value_name = "ARGUMENT")]
     kernel_argument: Vec<String>,
+    /// Let iPXE use its own drivers for network cards. Default: those of the machine's firmware
+    #[arg(long)]
+    ipxe_drivers: bool,
     /// Approve the machine with this code on its console; repeat for more
     #[arg(long, value_name = "CODE")]
     approve: Vec<Code>,
@@ -119,6 +122,7 @@ fn settings(args: &Args, plan: &Plan) -> Result<Settings> {
                 time_servers: plan.network.time_server_addresses(),
             })
             .collect(),
+        drivers: if args.ipxe_drivers { Drivers::OfIpxe } else { Drivers::OfFirmware },
         machines: Machines(machines.collect()),
         images: image_directory(args.images.as_deref()),
         kernel_arguments: args.kernel_argument.clone(),

@@ -9,7 +9,7 @@ use machine_config::mac::Mac;
 use serve::dhcp::{Port, Service, Subnet, answer};
 use serve::http::{Route, route, with_arguments};
 use serve::tftp::{File, Transfers};
-use serve::{Machine, Machines};
+use serve::{Drivers, Machine, Machines};
 
 use crate::input::Input;
 
@@ -56,6 +56,7 @@ fn dhcp(mut input: Input<'_>) {
         address: SERVER,
         http_port: 8080,
         subnets: (input.below(2) == 0).then_some(subnet).into_iter().collect(),
+        drivers: Drivers::default(),
     };
     let port = if input.below(2) == 0 { Port::Dhcp } else { Port::BootServer };
     if let Ok(reply) = answer(input.rest(), port, &machines(), &service) {
