@@ -28,8 +28,9 @@ enum Verb {
     New(New),
     /// Create a Secure Boot key
     ///
-    /// `slipway build --artifact` then signs boot loader and kernel with the key. To enrol the key, put the firmware into
-    /// setup mode and load db.auth, KEK.auth and then PK.auth. The private key is not encrypted.
+    /// `slipway build --artifact` then signs boot loader and kernel with the key. To enrol the key, append
+    /// secure-boot.cer to `db` in the firmware's setup, and keep the vendor's keys: RAID, network and graphics cards need
+    /// them. The private key is not encrypted.
     SecureBoot(SecureBoot),
     /// Sign updates with your key
     ///
@@ -97,11 +98,18 @@ fn secure_boot(args: SecureBoot, context: &Context) -> Result<()> {
     std::fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
     SecureBootKey::create(&BootTools::new(tools), &directory)?;
     if context.json {
-        println!("{}", json!({ "secret": key.private, "certificate": key.certificate }));
+        println!(
+            "{}",
+            json!({ "secret": key.private, "certificate": key.certificate, "der": key.der_certificate() })
+        );
     } else {
         println!("private key: {} (keep it: it signs what your machines boot)", key.private.display());
         println!("certificate: {}", key.certificate.display());
-        println!("for firmware: {0}/db.auth, {0}/KEK.auth, {0}/PK.auth", directory.display());
+        println!("for firmware: {} (append it to db in the setup)", key.der_certificate().display());
+        println!(
+            "warning: db.auth, KEK.auth and PK.auth are for VMs. They replace the vendor's keys, without which the RAID, \
+             network and graphics cards of a server may not start"
+        );
     }
     Ok(())
 }

@@ -222,7 +222,9 @@ fn a_unified_kernel_image_has_the_command_line_and_its_signature_verifies() {
     assert!(signed == sign("again.efi"), "equal files give equal signatures");
     let verify = ["sbverify", "--cert", "/out/secure-boot.crt", "/out/signed.efi"];
     assert!(bench.judge(&verify, &keys).contains("Signature verification OK"));
-    assert!(fs::metadata(keys.join("db.auth")).unwrap().len() > 0);
+    let der = fs::read(keys.join("secure-boot.cer")).unwrap();
+    let enrolled = fs::read(keys.join("db.auth")).unwrap();
+    assert!(der.starts_with(&[0x30, 0x82]) && enrolled.ends_with(&der), "the same certificate, as DER");
 
     // The signature does not count when somebody else compares a build with the published file.
     let published = Signatures::Of(keys.clone());
@@ -233,6 +235,18 @@ fn a_unified_kernel_image_has_the_command_line_and_its_signature_verifies() {
     assert!(bench.tools.run(&verify, &[], &keys).is_err());
     let error = published.apply(&bench.tools, &files.uki, "signed.efi", &keys).unwrap_err();
     assert_eq!(error.to_string(), "signed.efi differs in section .initrd");
+}
+
+#[test]
+fn xorriso_reads_the_config_for_a_cd_drive() {
+    let Some(bench) = Bench::new() else { return };
+    let envelope = vec![b'x'; 5000];
+    bench.write("config.iso", &fleet::cluster::config_disk::iso("w1", &envelope).unwrap());
+    let extract =
+        "xorriso -abort_on WARNING -osirrox on -indev /out/config.iso -pvd_info -extract / /out/files";
+    let report = bench.judge(&extract.split(' ').collect::<Vec<_>>(), bench.dir.path());
+    assert!(report.contains("CIDATA"), "{report}");
+    assert_eq!(fs::read(bench.path("files/USER_DATA")).unwrap(), envelope);
 }
 
 #[test]

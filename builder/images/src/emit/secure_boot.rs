@@ -36,8 +36,14 @@ impl SecureBootKey {
         self.private.exists()
     }
 
-    /// Creates a key with its certificate, and `PK.auth`, `KEK.auth` and `db.auth` for firmware
-    /// in setup mode.
+    /// The certificate as DER, which the setup programs of firmware append to `db`. Some show only files with this extension.
+    #[must_use]
+    pub fn der_certificate(&self) -> PathBuf {
+        self.certificate.with_extension("cer")
+    }
+
+    /// Creates a key with its certificate as PEM and DER, and `PK.auth`, `KEK.auth` and `db.auth`, which replace all keys
+    /// of firmware in setup mode.
     pub fn create(tools: &BootTools, directory: &Path) -> Result<Self> {
         let made = Self::in_directory(directory);
         let (key, certificate) = ("/out/secure-boot.key", "/out/secure-boot.crt");
@@ -45,8 +51,8 @@ impl SecureBootKey {
             [format!("--secureboot-private-key={key}"), format!("--secureboot-certificate={certificate}")];
         tools.run(&["ukify", "genkey", &options[0], &options[1]], &[], directory)?;
 
-        let work = tempfile::tempdir().context("creating a directory for the certificate")?;
-        let der_file = work.path().join("certificate");
+        let work = tempfile::tempdir().context("creating a directory for the signature list")?;
+        let der_file = made.der_certificate();
         let der = CertificateDer::from_pem_file(&made.certificate)
             .with_context(|| format!("reading {}", made.certificate.display()))?;
         fs::write(&der_file, &der).with_context(|| format!("writing {}", der_file.display()))?;
