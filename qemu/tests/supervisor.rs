@@ -107,6 +107,7 @@ impl Scene {
             vcpus: 1,
             mac: Mac([0x52, 0x54, 0, 0x4d, 0, 1]),
             card: Card::Virtio,
+            bmc: false,
             address: Ipv4Addr::new(10, 77, 0, 10),
             cpu: Some(0),
         };

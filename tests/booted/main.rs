@@ -10,6 +10,7 @@ mod docs;
 mod earlier_release;
 mod etcd;
 mod firewall;
+mod firmware;
 mod ha;
 mod integrity;
 mod known_settings;
@@ -52,6 +53,7 @@ fn main() -> ExitCode {
             single::trials(),
             machines::trials(),
             network_boot::trials(),
+            firmware::trials(),
             system::on_qemu(),
         ]
         .into_iter()

@@ -95,6 +95,18 @@ pub enum Card {
     #[default]
     Virtio,
     E1000e,
+    Vmxnet3,
+}
+
+impl Card {
+    /// Its driver in Linux.
+    pub fn driver(self) -> &'static str {
+        match self {
+            Self::Virtio => "virtio_net",
+            Self::E1000e => "e1000e",
+            Self::Vmxnet3 => "vmxnet3",
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +170,9 @@ pub struct MachineSpec {
     pub mac: Mac,
     #[serde(default)]
     pub card: Card,
+    /// Has the USB network card of a server's management controller: with a carrier, and connected to nothing. Needs QEMU.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bmc: bool,
     /// DHCP reserves it for the machine.
     pub address: Ipv4Addr,
     /// Default: one, with `mac` and `address`.

@@ -170,6 +170,7 @@ mod tests {
             memory_mib: 1536,
             mac: Mac([0x52, 0x54, 0, 0x4d, 0, 1]),
             card: Card::Virtio,
+            bmc: false,
             address: Ipv4Addr::new(10, 77, 0, 21),
             cpu: Some(1),
             vcpus: 1,

@@ -62,7 +62,7 @@ pub(super) fn of(
 
 /// The MAC address and PCI slot of each card, where the description names them.
 fn cards(link: &Link, first: Option<Mac>, model: Option<Card>) -> Result<Vec<(Option<Mac>, Option<u8>)>> {
-    let driver = model.map(|model| if model == Card::Virtio { "virtio_net" } else { "e1000e" });
+    let driver = model.map(Card::driver);
     let (mut cards, mut takes_any) = (Vec::new(), link.cards.is_empty());
     for selector in &link.cards {
         match selector {

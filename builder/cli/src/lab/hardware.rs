@@ -51,6 +51,7 @@ enum DiskBus {
 enum Nic {
     Virtio,
     E1000e,
+    Vmxnet3,
 }
 
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -71,6 +72,12 @@ pub struct HardwareArgs {
     /// Model of the network cards. Default: virtio
     #[arg(long, value_enum, value_name = "MODEL")]
     nic: Option<Nic>,
+    /// Add the USB network card of a server's management controller, which has a carrier and leads nowhere
+    #[arg(long)]
+    pub bmc: bool,
+    /// Take the UEFI firmware from this directory, which has OVMF_CODE_4M.fd and OVMF_VARS_4M.fd. Default: that of QEMU
+    #[arg(long, value_name = "DIR", requires = "boot")]
+    ovmf: Option<PathBuf>,
 }
 
 /// How a machine boots, and its disks.
@@ -83,7 +90,9 @@ impl HardwareArgs {
             || self.firmware.is_some()
             || self.secure_boot
             || self.disk_bus.is_some()
-            || self.nic.is_some();
+            || self.nic.is_some()
+            || self.bmc
+            || self.ovmf.is_some();
         match named {
             Some(driver::Kind::Uml) if needs_qemu => {
                 bail!(
@@ -104,6 +113,7 @@ impl HardwareArgs {
         match self.nic {
             None | Some(Nic::Virtio) => Card::Virtio,
             Some(Nic::E1000e) => Card::E1000e,
+            Some(Nic::Vmxnet3) => Card::Vmxnet3,
         }
     }
 
@@ -140,7 +150,7 @@ impl HardwareArgs {
             Some(DiskBus::Nvme) => DiskDevice::Nvme,
             Some(DiskBus::Ahci) => DiskDevice::Ahci,
         };
-        disks.extend(own_disks.iter().skip(1).map(Disk::existing));
+        disks.extend(own_disks.iter().skip(1).map(|path| further_disk(driver, path)));
         if !self.boot.is_some_and(Medium::is_network) {
             disks.push(Disk::read_only(super::setup::CONFIG_DISK));
         }
@@ -158,7 +168,7 @@ impl HardwareArgs {
             Some(FirmwareKind::Bios) if self.secure_boot => bail!("--secure-boot needs --firmware uefi"),
             Some(FirmwareKind::Bios) => Ok(Firmware::Bios {}),
             None | Some(FirmwareKind::Uefi) => {
-                let ovmf = program.ovmf();
+                let ovmf = self.ovmf.as_ref().map_or_else(|| Ok(program.ovmf()), std::path::absolute)?;
                 let code = if self.secure_boot { "OVMF_CODE_4M.secboot.fd" } else { "OVMF_CODE_4M.fd" };
                 let [code, variables] = [code, "OVMF_VARS_4M.fd"].map(|name| ovmf.join(name));
                 if !code.is_file() {
@@ -251,6 +261,16 @@ fn without_firmware(
     Ok((boot, vec![Disk::read_only(artifacts.slot), data_disk(own_disk)]))
 }
 
+/// Under QEMU, an ISO image is a CD.
+fn further_disk(driver: &DriverSpec, path: &Path) -> Disk {
+    if matches!(driver, DriverSpec::Qemu { .. })
+        && path.extension().is_some_and(|extension| extension == "iso")
+    {
+        return Disk { device: DiskDevice::Cd, ..Disk::read_only(path) };
+    }
+    Disk::existing(path)
+}
+
 /// The disk for STATE and DATA, or for an installation.
 fn data_disk(own: Option<&Path>) -> Disk {
     match own {
@@ -327,7 +347,7 @@ mod tests {
             firmware: Some(firmware),
             secure_boot: false,
             disk_bus: Some(DiskBus::Nvme),
-            nic: None,
+            ..HardwareArgs::default()
         };
         args.start(&driver, &"lb".parse().unwrap(), artifacts, &[], "a=b")
     }

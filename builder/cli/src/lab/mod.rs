@@ -57,7 +57,7 @@ impl Args {
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
     /// Boot a cluster and wait until its nodes are Ready
-    Up(up::Args),
+    Up(Box<up::Args>),
     /// Show each machine's stage, services and last problem
     Status(LabArg),
     /// Print a machine's console since power-on
@@ -93,7 +93,7 @@ enum Verb {
 
 pub fn run(args: Args, context: &Context) -> Result<()> {
     match args.verb {
-        Verb::Up(args) => up::run(args, context),
+        Verb::Up(args) => up::run(*args, context),
         Verb::Status(args) => status::run(&args, context),
         Verb::Console(args) => console::run(&args),
         Verb::Kubectl(args) => kubectl::run(&args),

@@ -92,6 +92,7 @@ pub fn describe(
             mac: cables.first().context("a machine has no network card")?.mac,
             cables,
             card: options.hardware.card(),
+            bmc: options.hardware.bmc,
             address: machine.address,
             cpu,
             vcpus,

@@ -141,6 +141,15 @@ pub(super) fn guest_agent(place: &Place) -> Words {
     ])
 }
 
+pub(super) fn bmc(spec: &MachineSpec) -> Words {
+    if !spec.bmc {
+        return Words::new();
+    }
+    // A hub without other ports gives the card its carrier.
+    let card = "usb-net,bus=bmc.0,netdev=bmc-net,mac=02:00:00:00:0b:0c";
+    words(["-device", "qemu-xhci,id=bmc", "-netdev", "hubport,id=bmc-net,hubid=0", "-device", card])
+}
+
 pub(super) fn cards(spec: &MachineSpec, place: &Place) -> Words {
     spec.cables().iter().enumerate().flat_map(|(number, own)| card(spec, number, own, place)).collect()
 }
@@ -153,6 +162,7 @@ fn card(spec: &MachineSpec, number: usize, own: &CableSpec, place: &Place) -> Wo
     let model = match spec.card {
         Card::Virtio => "virtio-net-pci",
         Card::E1000e => "e1000e",
+        Card::Vmxnet3 => "vmxnet3",
     };
     let mut device = format!("{model},id=card{number},netdev=net{number},mac={}", own.mac);
     device.extend(own.slot.map(|slot| format!(",addr={slot:#x}")));

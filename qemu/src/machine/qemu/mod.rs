@@ -86,6 +86,7 @@ impl Driver for Qemu {
             hardware::disks(&spec.disks, place),
             hardware::cards(spec, place),
             hardware::guest_agent(place),
+            hardware::bmc(spec),
         ];
         arguments.extend(devices.into_iter().flatten().map(OsString::from));
         Ok(Invocation {
@@ -167,6 +168,7 @@ mod tests {
             memory_mib: 1536,
             mac: Mac([0x52, 0x54, 0, 0x4d, 0, 1]),
             card: Card::E1000e,
+            bmc: false,
             address: Ipv4Addr::new(10, 77, 0, 21),
             cpu: None,
             vcpus: 1,
