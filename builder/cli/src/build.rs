@@ -15,7 +15,6 @@ use images::size::{Sizes, mib};
 use serde_json::json;
 
 use crate::Context;
-use crate::mirror::MirrorArgs;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -49,14 +48,9 @@ pub struct Args {
     /// Put no keys into images. Each machine then trusts only the signer of its first config
     #[arg(long, conflicts_with = "trust_keys")]
     trust_first: bool,
-    /// Fail instead of downloading missing sources
-    #[arg(long)]
-    offline: bool,
     /// Compile with empty compiler caches, to test reproducibility
     #[arg(long)]
     cold: bool,
-    #[command(flatten)]
-    mirror: MirrorArgs,
 }
 
 pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
@@ -77,7 +71,7 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
         media: args.media,
         out: args.out,
     };
-    let options = Options { cold: args.cold, offline: args.offline, ..args.mirror.options() };
+    let options = Options { cold: args.cold, ..context.options() };
     let mut build = context.build(options)?;
     if let Some(version) = &args.kubernetes {
         build.profiles.use_kubernetes(version)?;

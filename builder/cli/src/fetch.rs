@@ -1,17 +1,17 @@
 //! `slipway fetch`
 
-use images::compose;
+use std::path::PathBuf;
+
 use images::fetch::{self, Sources, Summary};
 use images::profile::ComponentName;
 use indicatif::HumanBytes;
 use serde_json::json;
 
 use crate::Context;
-use crate::mirror::MirrorArgs;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Download sources for these roles. Default: all sources and tools in the lock
+    /// Download sources for these roles. Default: all sources and tools in the lock; with --output, those of a release
     #[arg(value_name = "ROLE")]
     roles: Vec<String>,
     /// Also download the sources of this component, such as `kernel`
@@ -20,35 +20,50 @@ pub struct Args {
     /// Also download this tool set, such as `qemu`
     #[arg(long = "tools", value_name = "NAME")]
     tools: Vec<String>,
-    #[command(flatten)]
-    mirror: MirrorArgs,
+    /// Also write the sources to this file, such as `sources.tar.zst`
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Take the sources from this file of --output, and download nothing
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["roles", "components", "tools", "output"])]
+    input: Option<PathBuf>,
 }
 
 pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
-    let build = context.build(args.mirror.options())?;
+    let build = context.build(context.options())?;
     let profiles = &build.profiles;
-    let sources = if args.roles.is_empty() && args.components.is_empty() && args.tools.is_empty() {
-        Sources::all(profiles)
+    let mut written = None;
+    let Summary { downloaded, bytes, from_store } = if let Some(path) = &args.input {
+        fetch::file::import(&build, path)?
     } else {
-        let mut names = compose::needs(&args.roles, profiles)?;
-        names.extend(args.components);
-        let components = names.iter().map(|name| profiles.component(name)).collect::<Result<_, _>>()?;
-        let mut sources = Sources::of(profiles, components)?;
-        for name in &args.tools {
-            sources.tools.push(profiles.tool_set(name)?);
+        let names_nothing = args.roles.is_empty() && args.components.is_empty() && args.tools.is_empty();
+        let sources = match (names_nothing, &args.output) {
+            (true, None) => Sources::all(profiles),
+            (true, Some(_)) => Sources::of_release(profiles)?,
+            (false, _) => Sources::named(profiles, &args.roles, &args.components, &args.tools)?,
+        };
+        let summary = fetch::download(&build, &sources)?;
+        if let Some(path) = &args.output {
+            written = Some((path, fetch::file::export(&build, &sources, path)?));
         }
-        sources
+        summary
     };
-    let Summary { downloaded, bytes, from_store } = fetch::download(&build, &sources)?;
+    let store = build.store.root().display();
     if context.json {
-        let result = json!({
+        let mut result = json!({
             "event": "result", "fetched": downloaded, "fetched-bytes": bytes, "from-store": from_store,
         });
+        if let Some((path, size)) = written {
+            result["output"] = json!({"file": path.to_string_lossy(), "bytes": size});
+        }
         println!("{result}");
+    } else if args.input.is_some() {
+        println!("the sources are verified and in {store}. Next: slipway build ROLE --offline");
     } else {
-        let bytes = HumanBytes(bytes);
-        let store = build.store.root().display();
-        println!("{downloaded} packages downloaded ({bytes}), {from_store} already in {store}");
+        println!("{downloaded} packages downloaded ({}), {from_store} already in {store}", HumanBytes(bytes));
+        if let Some((path, size)) = written {
+            let path = path.display();
+            println!("{path}: {}. Next, at the other site: slipway fetch --input {path}", HumanBytes(size));
+        }
     }
     Ok(())
 }

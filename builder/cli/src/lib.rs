@@ -61,13 +61,15 @@ struct Global {
     /// Directory for downloads and builds. Default: `~/.cache/slipway`
     #[arg(long, value_name = "DIR", env = "SLIPWAY_STORE", global = true)]
     store: Option<PathBuf>,
+    #[command(flatten)]
+    downloads: mirror::MirrorArgs,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Pin the profiles' inputs by digest in `profiles/slipway.lock`
-    Lock(lock::Args),
-    /// Download the sources in the lock, to build offline afterwards
+    Lock,
+    /// Download sources, or carry them in a file to a site without internet
     Fetch(fetch::Args),
     /// Build images, kernels and tools
     Build(build::Args),
@@ -101,6 +103,7 @@ impl Cli {
             verbose: self.global.verbose,
             root: self.global.root.clone(),
             store: self.global.store.clone(),
+            downloads: self.global.downloads.clone(),
             progress: Progress::for_this_terminal(self.global.json),
         }
     }
@@ -119,7 +122,7 @@ impl Cli {
 
     pub fn run(self, context: &Context) -> anyhow::Result<()> {
         match self.verb {
-            Verb::Lock(args) => lock::run(args, context),
+            Verb::Lock => lock::run(context),
             Verb::Fetch(args) => fetch::run(args, context),
             Verb::Build(args) => build::run(args, context),
             Verb::Verify(args) => verify::run(args, context),
@@ -161,6 +164,7 @@ pub struct Context {
     pub progress: Progress,
     root: Option<PathBuf>,
     store: Option<PathBuf>,
+    downloads: mirror::MirrorArgs,
 }
 
 impl Context {
@@ -191,6 +195,12 @@ impl Context {
         let Some(root) = self.checkout()? else { return Ok(Catalog::shipped()?) };
         let Profiles { roles, addons, .. } = Profiles::load(&root)?;
         Ok(Catalog { roles, addons })
+    }
+
+    /// The user's options for downloads.
+    #[must_use]
+    pub fn options(&self) -> Options {
+        self.downloads.clone().options()
     }
 
     /// What downloads and builds need.

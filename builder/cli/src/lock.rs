@@ -1,17 +1,10 @@
 //! `slipway lock`
 
 use crate::Context;
-use crate::mirror::MirrorArgs;
-
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(flatten)]
-    mirror: MirrorArgs,
-}
 
 /// Prints the packages that changed.
 #[cfg(feature = "lock")]
-pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
+pub fn run(context: &Context) -> anyhow::Result<()> {
     use std::collections::BTreeSet;
 
     use images::lock::renew::{Renewed, renew};
@@ -21,9 +14,11 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
         context.checkout()?.is_some(),
         "the lock belongs to a checkout of Slipway: change to its directory, or name it with --root DIR"
     );
-    let mirror = args.mirror.options().mirror.find()?;
+    let options = context.options();
+    anyhow::ensure!(!options.offline, "renewing the lock needs Debian's archive: leave out --offline");
+    let servers = options.mirror.find()?;
     let profiles = context.profiles()?;
-    let Renewed { lock, previous } = renew(&profiles, &context.store()?, mirror, &context.progress)?;
+    let Renewed { lock, previous } = renew(&profiles, &context.store()?, servers, &context.progress)?;
     let key = |package: &LockedPackage| (package.name.clone(), package.version.clone());
     let old: BTreeSet<_> = previous.iter().flat_map(Lock::packages).map(key).collect();
     let new: BTreeSet<_> = lock.packages().iter().map(key).collect();
@@ -55,7 +50,7 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
 
 /// Verifying Debian's signatures needs an OpenPGP implementation, a third of this program's dependencies.
 #[cfg(not(feature = "lock"))]
-pub fn run(_: Args, _: &Context) -> anyhow::Result<()> {
+pub fn run(_: &Context) -> anyhow::Result<()> {
     anyhow::bail!(
         "this slipway was built without `lock`: run `cargo run --package slipway --features lock -- lock`"
     )

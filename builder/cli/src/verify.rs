@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 
-use crate::mirror::MirrorArgs;
 use crate::{Context, build};
 
 #[derive(Debug, clap::Args)]
@@ -27,8 +26,6 @@ pub struct Args {
     /// The image contains no keys, as those of a release
     #[arg(long, conflicts_with = "trust_keys")]
     trust_first: bool,
-    #[command(flatten)]
-    mirror: MirrorArgs,
 }
 
 pub fn run(args: Args, context: &Context) -> Result<()> {
@@ -39,7 +36,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         (None, None) => bail!("name the role of {} with --role", file.display()),
     };
     let trusted = if args.trust_first { Vec::new() } else { build::trusted(&args.trust_keys)? };
-    let mut build = context.build(args.mirror.options())?;
+    let mut build = context.build(context.options())?;
     if let Some(version) = &args.kubernetes {
         build.profiles.use_kubernetes(version)?;
     }

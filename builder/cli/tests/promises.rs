@@ -76,7 +76,9 @@ fn commands_of_every_release_still_work() {
         let text = fs::read_to_string(&release).unwrap();
         let old: BTreeSet<String> = text.lines().map(str::to_owned).collect();
         let works = |line: &&String| {
-            commands.contains(*line) || optional(line).is_some_and(|line| commands.contains(&line))
+            commands.contains(*line)
+                || optional(line).is_some_and(|line| commands.contains(&line))
+                || is_global(line, &commands)
         };
         let lost: Vec<&String> = old.iter().filter(|line| !works(line)).collect();
         assert!(lost.is_empty(), "{} had these, and scripts may use them: {lost:#?}", release.display());
@@ -87,6 +89,17 @@ fn commands_of_every_release_still_work() {
             .collect();
         assert!(newly_required.is_empty(), "scripts for {} lack: {newly_required:#?}", release.display());
     }
+}
+
+/// Whether `line` is an option of an existing command that all commands have by now.
+fn is_global(line: &str, commands: &BTreeSet<String>) -> bool {
+    line.split_once(" --").is_some_and(|(command, option)| {
+        commands.contains(command)
+            && commands.contains(&format!("slipway --{option}"))
+            && Cli::command()
+                .get_arguments()
+                .any(|arg| arg.is_global_set() && arg.get_long() == option.split(' ').next())
+    })
 }
 
 /// Whether `line` is an option or argument of exactly the command `command`.

@@ -25,6 +25,9 @@ const MODULE: &str = "golang.org/toolchain";
 /// Directories with programs. Go modules have no permission bits.
 const PROGRAMS: [&str; 2] = ["bin", "pkg/tool"];
 
+const ANOTHER_PROXY: &str =
+    "try another GOPROXY, or run `slipway lock` if the version in profiles/tools has changed";
+
 fn module_version(version: &str) -> String {
     format!("v0.0.1-go{version}.linux-amd64")
 }
@@ -48,7 +51,7 @@ pub fn resolve_toolchain(store: &Store, bootstrap: &Path, version: &str) -> anyh
     let sum = dir_hash(&download, &format!("{MODULE}@{}", module_version(version)))?;
     let go = LockedGo { version: version.to_owned(), sum };
     if let Entry::Vacant(writer) = store.entry(Area::Trees, &key(&go), || {})? {
-        install(&go, &download, writer)?;
+        install(&go, &download, writer, ANOTHER_PROXY)?;
     }
     Ok(go)
 }
@@ -63,7 +66,25 @@ pub fn fetch_toolchain(
     let Entry::Vacant(writer) = store.entry(Area::Trees, &key(go), waiting)? else { return Ok(()) };
     let scratch = tempfile::tempdir_in(store.root().join("tmp")).context("creating a scratch directory")?;
     let download = download(&bootstrap()?, &go.version, scratch.path())?;
-    install(go, &download, writer)
+    install(go, &download, writer, ANOTHER_PROXY)
+}
+
+/// The files of the toolchain in `goroot` that its module has, sorted.
+pub(crate) fn toolchain_files(goroot: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut found = files(goroot)?;
+    found.retain(|path| !(path.ends_with("go.mod") && path.with_file_name("_go.mod").exists()));
+    found.sort();
+    Ok(found)
+}
+
+/// Verifies the [`toolchain_files`] of another store in `directory`, and moves them into this one.
+pub(crate) fn import_toolchain(store: &Store, go: &LockedGo, directory: &Path) -> anyhow::Result<()> {
+    match store.entry(Area::Trees, &key(go), || ())? {
+        Entry::Ready(_) => Ok(()),
+        Entry::Vacant(writer) => {
+            install(go, directory, writer, "the file was made for another lock, or was altered")
+        }
+    }
 }
 
 /// Output of `go mod download -json`.
@@ -100,13 +121,12 @@ fn download(bootstrap: &Path, version: &str, cache: &Path) -> anyhow::Result<Pat
 }
 
 /// Verifies a toolchain and moves it into the store.
-fn install(go: &LockedGo, download: &Path, writer: EntryWriter) -> anyhow::Result<()> {
+fn install(go: &LockedGo, download: &Path, writer: EntryWriter, hint: &str) -> anyhow::Result<()> {
     let name = format!("{MODULE}@{}", module_version(&go.version));
     let found = dir_hash(download, &name)?;
     ensure!(
         found == go.sum,
-        "the Go toolchain {}: the lock says {}, the module proxy gave {found}; try another GOPROXY, \
-         or run `slipway lock` if the version in profiles/tools has changed",
+        "the Go toolchain {}: the lock says {}, but its files have {found}; {hint}",
         go.version,
         go.sum
     );
@@ -133,17 +153,27 @@ fn install(go: &LockedGo, download: &Path, writer: EntryWriter) -> anyhow::Resul
 }
 
 /// Downloads the modules in a go.mod. Works on copies, because Go would write to the files in the profile.
+///
+/// `from` is a directory that takes the place of the user's module proxy.
 pub fn fetch_modules(
     store: &Store,
     goroot: &Path,
     module: &Path,
     files: &[(&str, PathBuf); 2],
+    from: Option<&Path>,
 ) -> anyhow::Result<()> {
     let scratch = tempfile::tempdir_in(store.root().join("tmp")).context("creating a scratch directory")?;
     for (name, from) in files {
         fs::copy(from, scratch.path().join(name)).with_context(|| format!("reading {}", from.display()))?;
     }
-    let output = command(&goroot.join("bin/go"), &store.go_modules())
+    let mut go = command(&goroot.join("bin/go"), &store.go_modules());
+    if let Some(directory) = from {
+        let url = reqwest::Url::from_directory_path(directory).ok();
+        let url = url.with_context(|| format!("making a URL of {}", directory.display()))?;
+        // GOPROXY is a list with these separators. Modules in GONOPROXY would come from the network.
+        go.env("GOPROXY", url.as_str().replace(',', "%2C").replace('|', "%7C")).env("GONOPROXY", "none");
+    }
+    let output = go
         .args(["mod", "download", "-modfile"])
         .arg(scratch.path().join("go.mod"))
         // go.sum has all checksums.

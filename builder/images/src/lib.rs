@@ -21,6 +21,7 @@ pub mod recipe;
 pub mod sandbox;
 pub mod sbom;
 pub mod size;
+pub mod snapshot;
 pub mod store;
 mod sys;
 pub mod verify;

@@ -68,7 +68,7 @@ pub fn make(build: &Arc<BuildContext>, order: &Order, report: &dyn Fn(Made<'_>))
     if let Some(text) = Estimate::of(&missing).announcement() {
         build.progress.note(&text);
     }
-    if !build.options.offline && !missing.is_empty() {
+    if !missing.is_empty() {
         fetch::download_except_go(build, &Sources::of(profiles, missing)?)?;
     }
     let built = build.build(&names)?;

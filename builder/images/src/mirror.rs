@@ -1,12 +1,15 @@
-//! The Debian mirror: named by a flag, an environment variable or this machine's apt sources.
+//! Where Debian's files come from: the mirror of a flag, an environment variable or this machine's apt sources, and
+//! then the [snapshot archive](crate::snapshot).
 //!
-//! The repository and the lock name no host.
+//! The lock names no host.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::lock::LockedSuite;
 use crate::profile::Suite;
+use crate::snapshot::{self, Snapshot};
 
 /// The environment variable that names the mirror.
 const VARIABLE: &str = "SLIPWAY_DEBIAN_MIRROR";
@@ -28,20 +31,75 @@ const SUITES: [&str; 13] = [
     "rc-buggy",
 ];
 
-/// The mirror that the user named, or else the one of this machine.
+/// The servers that the user named with options.
 #[derive(Debug, Clone, Default)]
-pub struct MirrorChoice(pub Option<String>);
+pub struct MirrorChoice {
+    pub mirror: Option<String>,
+    pub snapshot: Option<String>,
+}
 
 impl MirrorChoice {
-    pub fn find(&self) -> Result<Mirror> {
+    pub fn find(&self) -> Result<Servers> {
         let variable = std::env::var(VARIABLE).ok();
-        Mirror::find(self.0.as_deref(), variable.as_deref(), Path::new("/etc/apt"))
+        let mirror = Mirror::find(self.mirror.as_deref(), variable.as_deref(), Path::new("/etc/apt"))?;
+        let snapshot = self.snapshot.clone().or_else(|| std::env::var(snapshot::VARIABLE).ok());
+        Servers::new(mirror, Snapshot::choose(snapshot.as_deref())?)
+    }
+}
+
+/// The servers of Debian's files: a mirror, a snapshot archive, or both.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Servers {
+    mirror: Option<Mirror>,
+    snapshot: Option<Snapshot>,
+}
+
+impl Servers {
+    fn new(mirror: Option<Mirror>, snapshot: Option<Snapshot>) -> Result<Self> {
+        ensure!(
+            mirror.is_some() || snapshot.is_some(),
+            "no Debian mirror is known, and the snapshot archive is off: name a mirror with --debian-mirror URL, in \
+             {VARIABLE} or in /etc/apt/sources.list, or unset {}",
+            snapshot::VARIABLE
+        );
+        Ok(Self { mirror, snapshot })
+    }
+
+    /// The addresses to try for a file that `suite` had in the state `locked`.
+    #[must_use]
+    pub fn urls(&self, suite: &Suite, locked: Option<&LockedSuite>, path: &str) -> Vec<String> {
+        self.urls_at(suite, &locked.map(snapshot::times).unwrap_or_default(), path)
+    }
+
+    /// The mirror's address of a file, then the snapshot archive's at each time.
+    pub(crate) fn urls_at(&self, suite: &Suite, times: &[jiff::Timestamp], path: &str) -> Vec<String> {
+        let old =
+            self.snapshot.iter().flat_map(|archive| times.iter().map(|time| archive.url(suite, *time, path)));
+        self.mirror.iter().map(|mirror| mirror.url(suite, path)).chain(old).collect()
+    }
+}
+
+impl std::fmt::Display for Servers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (&self.mirror, &self.snapshot) {
+            (Some(mirror), Some(archive)) => {
+                write!(f, "{mirror}, and those that it has dropped from {archive}")
+            }
+            (Some(mirror), None) => mirror.fmt(f),
+            (None, Some(archive)) => {
+                write!(
+                    f,
+                    "{archive}, which can be slow. A mirror is faster: --debian-mirror URL, or {VARIABLE}"
+                )
+            }
+            (None, None) => f.write_str("no server"),
+        }
     }
 }
 
 /// A mirror of Debian's main archive and of its security archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mirror {
+struct Mirror {
     main: String,
     security: String,
     named_by: String,
@@ -49,18 +107,21 @@ pub struct Mirror {
 
 impl Mirror {
     /// Looks at the flag, then the environment variable, then the apt sources below `apt`.
-    fn find(flag: Option<&str>, variable: Option<&str>, apt: &Path) -> Result<Self> {
+    fn find(flag: Option<&str>, variable: Option<&str>, apt: &Path) -> Result<Option<Self>> {
         if let Some(given) = flag {
-            return Self::new(given, "--debian-mirror");
+            return Self::new(given, "--debian-mirror").map(Some);
         }
         if let Some(given) = variable.filter(|given| !given.is_empty()) {
-            return Self::new(given, VARIABLE);
+            return Self::new(given, VARIABLE).map(Some);
         }
         let mut mirror = None;
         let mut security = None;
         for path in source_files(apt)? {
-            let text =
-                std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
+            // Files with a vendor's password are for root only, and builds work without a mirror.
+            let Ok(text) = std::fs::read_to_string(&path) else {
+                tracing::debug!(path = %path.display(), "skipping unreadable apt sources");
+                continue;
+            };
             let sources = match path.extension().and_then(|extension| extension.to_str()) {
                 Some("sources") => parse_deb822(&text),
                 _ => parse_one_line(&text),
@@ -74,15 +135,7 @@ impl Mirror {
                 }
             }
         }
-        let mut mirror = mirror.with_context(|| {
-            format!(
-                "no Debian mirror is known; name one in any of three ways: --debian-mirror URL, the environment \
-                 variable {VARIABLE}, or an entry for Debian's main archive in this machine's apt sources \
-                 (/etc/apt/sources.list, /etc/apt/sources.list.d)"
-            )
-        })?;
-        mirror.security = security.unwrap_or(mirror.security);
-        Ok(mirror)
+        Ok(mirror.map(|mirror| Self { security: security.unwrap_or(mirror.security), ..mirror }))
     }
 
     fn new(given: &str, named_by: &str) -> Result<Self> {
@@ -92,8 +145,7 @@ impl Mirror {
     }
 
     /// The address of a path in the archive that serves `suite`.
-    #[must_use]
-    pub fn url(&self, suite: &Suite, path: &str) -> String {
+    fn url(&self, suite: &Suite, path: &str) -> String {
         let base = if is_security(suite.as_str()) { &self.security } else { &self.main };
         format!("{base}/{path}")
     }
@@ -105,7 +157,7 @@ impl std::fmt::Display for Mirror {
     }
 }
 
-fn is_security(suite: &str) -> bool {
+pub(crate) fn is_security(suite: &str) -> bool {
     suite.ends_with("-security")
 }
 
@@ -202,7 +254,7 @@ fn parse_deb822(text: &str) -> Vec<AptSource> {
     entries.iter().filter_map(parse).collect()
 }
 
-fn is_web(uri: &str) -> bool {
+pub(crate) fn is_web(uri: &str) -> bool {
     ["http://", "https://"].iter().any(|scheme| uri.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty()))
 }
 
@@ -252,12 +304,12 @@ Signed-By: /usr/share/keyrings/debian-archive-keyring.gpg
         ["trixie", "trixie-security"].map(|suite| mirror.url(&suite.parse().unwrap(), "x"))
     }
 
-    fn from_apt(file: &str, text: &str) -> Result<Mirror> {
+    fn from_apt(file: &str, text: &str) -> Option<Mirror> {
         let apt = tempfile::tempdir().unwrap();
         let path = apt.path().join(file);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
-        Mirror::find(None, None, apt.path())
+        Mirror::find(None, None, apt.path()).unwrap()
     }
 
     #[test]
@@ -278,7 +330,7 @@ Signed-By: /usr/share/keyrings/debian-archive-keyring.gpg
             ),
             ("http://a.example/trixie", "http://a.example/trixie-security/x"),
         ] {
-            let mirror = Mirror::find(Some(main), None, Path::new("/nowhere")).unwrap();
+            let mirror = Mirror::find(Some(main), None, Path::new("/nowhere")).unwrap().unwrap();
             assert_eq!(urls(&mirror)[1], security);
         }
     }
@@ -287,16 +339,17 @@ Signed-By: /usr/share/keyrings/debian-archive-keyring.gpg
     fn sources_of_other_distributions_are_ignored() {
         let text = "Types: deb\nURIs: http://ubuntu.example/ubuntu\nSuites: noble\nComponents: main\n\
                     Signed-By: /usr/share/keyrings/ubuntu-archive-keyring.gpg\n";
-        assert!(from_apt("sources.list.d/ubuntu.sources", text).is_err());
+        assert!(from_apt("sources.list.d/ubuntu.sources", text).is_none());
         let text = "deb http://ubuntu.example/ubuntu noble main\n";
-        assert!(from_apt("sources.list", text).is_err());
+        assert!(from_apt("sources.list", text).is_none());
     }
 
     #[test]
     fn the_flag_wins_over_the_variable_and_the_variable_over_apt() {
         let apt = tempfile::tempdir().unwrap();
         std::fs::write(apt.path().join("sources.list"), "deb http://apt.example/debian trixie main").unwrap();
-        let main = |flag, variable| urls(&Mirror::find(flag, variable, apt.path()).unwrap())[0].clone();
+        let main =
+            |flag, variable| urls(&Mirror::find(flag, variable, apt.path()).unwrap().unwrap())[0].clone();
         assert_eq!(
             main(Some("http://flag.example/"), Some("http://variable.example")),
             "http://flag.example/x"
@@ -306,10 +359,18 @@ Signed-By: /usr/share/keyrings/debian-archive-keyring.gpg
     }
 
     #[test]
-    fn a_missing_mirror_names_the_three_ways_to_give_one() {
-        let apt = tempfile::tempdir().unwrap();
-        let text = Mirror::find(None, None, apt.path()).unwrap_err().to_string();
-        for way in ["--debian-mirror", "SLIPWAY_DEBIAN_MIRROR", "/etc/apt/sources.list"] {
+    fn without_a_mirror_the_snapshot_archive_serves_and_a_hint_names_the_option() {
+        let mirror = from_apt("sources.list", "deb http://ubuntu.example/ubuntu noble main\n");
+        let servers = Servers::new(mirror, Snapshot::choose(Some("http://old.example")).unwrap()).unwrap();
+        let urls = servers.urls_at(&Suite::default(), &[jiff::Timestamp::UNIX_EPOCH], "x");
+        assert_eq!(urls, ["http://old.example/archive/debian/19700101T000000Z/x"]);
+        assert!(servers.to_string().contains("--debian-mirror"), "{servers}");
+    }
+
+    #[test]
+    fn without_any_server_the_error_names_the_ways_to_give_one() {
+        let text = Servers::new(None, None).unwrap_err().to_string();
+        for way in ["--debian-mirror", VARIABLE, "/etc/apt/sources.list", snapshot::VARIABLE] {
             assert!(text.contains(way), "{text}");
         }
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use fleet::cluster::Plan;
 use image_format::artifacts::{Artifacts as Index, FILE};
-use images::build::Options;
 use images::emit::Signatures;
 use images::make::{Order, make};
 use machine_config::RoleName;
@@ -53,7 +52,7 @@ pub fn make_missing(out: &Path, plan: &Plan, only: &[String], is_uml: bool, cont
         signer: None,
         signatures: Signatures::None,
     };
-    make(&Arc::new(context.build(Options::default())?), &order, &|_| ()).context("making images for the lab")
+    make(&Arc::new(context.build(context.options())?), &order, &|_| ()).context("making images for the lab")
 }
 
 impl Artifacts {

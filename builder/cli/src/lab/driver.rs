@@ -5,7 +5,6 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use images::build::Options;
 use images::fetch;
 use lab::{Accelerator, DriverSpec, QemuProgram, kvm_works};
 
@@ -55,7 +54,7 @@ fn with_program(program: QemuProgram) -> DriverSpec {
 /// Like [`find_present`], but downloads the locked program if there is none.
 pub fn find(named: Option<&Path>, context: &Context) -> Result<QemuProgram> {
     let download =
-        || anyhow::Ok(QemuProgram::in_tree(&fetch::tools(&context.build(Options::default())?, TOOLS)?)?);
+        || anyhow::Ok(QemuProgram::in_tree(&fetch::tools(&context.build(context.options())?, TOOLS)?)?);
     match find_present(named, context) {
         Err(_) if named.is_none() => download().with_context(|| {
             format!("downloading QEMU; or install {INSTALLED}, name one with --qemu, or use --driver uml")
@@ -79,7 +78,7 @@ const TOOLS: &str = "qemu";
 
 /// Unpacks the tool set from the store.
 fn locked(context: &Context) -> Result<QemuProgram> {
-    Ok(QemuProgram::in_tree(&context.build(Options::default())?.tools(TOOLS)?)?)
+    Ok(QemuProgram::in_tree(&context.build(context.options())?.tools(TOOLS)?)?)
 }
 
 fn on_path(program: &str) -> Option<PathBuf> {

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet::cluster::keys;
-use images::build::Options;
 use images::emit::{BootTools, SecureBootKey, TOOL_SET};
+use images::fetch;
 use lab::{Boot, Firmware, LabDir, LabSpec};
 
 use crate::Context;
@@ -40,7 +40,7 @@ fn variables_with_key(template: &Path, context: &Context) -> Result<Vec<u8>> {
         "{} does not exist (create it with: slipway keys secure-boot)",
         key.private.display()
     );
-    let tree = context.build(Options::default())?.tools(TOOL_SET)?;
+    let tree = fetch::tools(&context.build(context.options())?, TOOL_SET)?;
     let work = tempfile::tempdir().context("creating a directory for firmware variables")?;
     let command = [
         "virt-fw-vars",

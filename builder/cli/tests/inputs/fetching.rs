@@ -139,7 +139,7 @@ fn a_missing_package_is_reported_with_its_version_and_a_remedy() {
     let fixture = Fixture::with_a_locked_package();
     fixture.mirror.remove(&fixture.package().path);
     let text = refused(fixture.run(&["fetch"]));
-    for part in ["tool set cc: gcc", "4:14.2.0-1", "404", "run `slipway lock`"] {
+    for part in ["tool set cc: gcc", "4:14.2.0-1", "404", "--debian-snapshot", "--input"] {
         assert!(text.contains(part), "{part} is not in {text}");
     }
 }

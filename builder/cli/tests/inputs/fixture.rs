@@ -69,6 +69,11 @@ impl Fixture {
         self.directory.path().join("store")
     }
 
+    /// A path beside the repository, in the working directory of commands.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
     pub fn store(&self) -> Store {
         Store::open(&self.store_path()).unwrap()
     }
@@ -89,6 +94,7 @@ impl Fixture {
             .env("SLIPWAY_ROOT", self.root())
             .env("SLIPWAY_STORE", self.store_path())
             .env("SLIPWAY_DEBIAN_MIRROR", self.mirror.url())
+            .env("SLIPWAY_DEBIAN_SNAPSHOT", "off")
             .current_dir(self.directory.path());
         command
     }

@@ -124,9 +124,27 @@ fn a_lock_contains_dependencies_but_no_host() {
         Lock::load(&path).unwrap().packages().iter().map(|package| package.name.clone()).collect();
     assert_eq!(names, ["clang", "gcc", "libc6"]);
     assert!(!text.contains("127.0.0.1") && !text.contains("http"), "{text}");
-    // The lock is reproducible.
+    // The lock is reproducible, also at a later time.
+    std::thread::sleep(std::time::Duration::from_secs(1));
     succeeded(archive.fixture.run(&["lock"]));
     assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
+}
+
+#[test]
+fn a_lock_stores_when_it_first_saw_each_state_of_a_suite() {
+    let archive = Archive::signed();
+    let before = jiff::Timestamp::now().as_second();
+    let times = || {
+        succeeded(archive.fixture.run(&["lock"]));
+        let suites = Lock::load(&archive.fixture.lock_path()).unwrap().suites.into_values();
+        suites.map(|suite| suite.snapshot.unwrap().as_second()).collect::<Vec<_>>()
+    };
+    let first = times();
+    assert!(first.iter().all(|time| *time >= before), "{first:?}");
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    archive.publish_security(PACKAGES);
+    let second = times();
+    assert!(second[0] == first[0] && second[1] > first[1], "{first:?} {second:?}");
 }
 
 #[test]

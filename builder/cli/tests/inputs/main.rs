@@ -8,7 +8,9 @@ mod fixture;
 #[cfg(feature = "lock")]
 mod locking;
 mod mirror;
+mod offline;
 mod proxy;
 #[allow(dead_code, reason = "other tests use the rest")]
 #[path = "../reference_tools/mod.rs"]
 mod reference_tools;
+mod snapshot;

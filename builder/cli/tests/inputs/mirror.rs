@@ -16,6 +16,8 @@ pub enum Behaviour {
     /// Stops sending after this many bytes.
     Stall(usize),
     Status(u16),
+    /// Answers 429, with these seconds in `Retry-After`.
+    Limit(u32),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -28,6 +30,7 @@ pub struct Request {
 #[derive(Debug, Default)]
 struct State {
     files: HashMap<String, (Vec<u8>, String)>,
+    redirects: HashMap<String, String>,
     behaviours: VecDeque<Behaviour>,
     requests: Vec<Request>,
 }
@@ -58,6 +61,18 @@ impl Mirror {
         format!("http://{}/debian", self.address)
     }
 
+    /// URL of the server, as a snapshot archive.
+    pub fn root_url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Serves a file as the snapshot archive does: its path redirects to its digest.
+    pub fn put_behind_redirect(&self, path: &str, bytes: &[u8]) {
+        let target = format!("file/{}", image_format::Digest::of(bytes));
+        self.put(&target, bytes);
+        self.state.lock().unwrap().redirects.insert(path.to_owned(), target);
+    }
+
     pub fn put(&self, path: &str, bytes: &[u8]) {
         let tag = format!("\"{}\"", image_format::Digest::of(bytes));
         self.state.lock().unwrap().files.insert(path.to_owned(), (bytes.to_vec(), tag));
@@ -81,12 +96,14 @@ impl Mirror {
         let (file, behaviour) = {
             let mut state = self.state.lock().unwrap();
             state.requests.push(request.clone());
+            if let Some(target) = state.redirects.get(&request.path) {
+                return answer_empty(stream, &format!("302 Found\r\nLocation: /{target}"));
+            }
             let behaviour = state.behaviours.pop_front().unwrap_or(Behaviour::After(Duration::ZERO));
             (state.files.get(&request.path).cloned(), behaviour)
         };
         let Some((bytes, tag)) = file else {
-            return stream
-                .write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+            return answer_empty(stream, "404 Not Found");
         };
         let from = request
             .range
@@ -105,6 +122,9 @@ impl Mirror {
             }
             Behaviour::BreakOff(limit) | Behaviour::Stall(limit) => (status, limit.min(body.len())),
             Behaviour::Status(status) => (status, 0),
+            Behaviour::Limit(seconds) => {
+                return answer_empty(stream, &format!("429 X\r\nRetry-After: {seconds}"));
+            }
         };
         let mut head = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n", body.len());
         head += &format!("ETag: {tag}\r\nConnection: close\r\n");
@@ -120,6 +140,10 @@ impl Mirror {
         }
         stream.shutdown(Shutdown::Both)
     }
+}
+
+fn answer_empty(mut stream: TcpStream, head: &str) -> std::io::Result<()> {
+    stream.write_all(format!("HTTP/1.1 {head}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").as_bytes())
 }
 
 fn read_request(stream: &TcpStream) -> std::io::Result<Request> {

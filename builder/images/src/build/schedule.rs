@@ -85,9 +85,7 @@ pub(super) fn run(
 }
 
 fn build_all(context: &BuildContext, queue: &[Component], results: &Sender<Finished>) -> Result<()> {
-    if !context.options.offline {
-        fetch::download_go(context, &queue.iter().collect::<Vec<_>>())?;
-    }
+    fetch::download_go(context, &queue.iter().collect::<Vec<_>>())?;
     for component in queue {
         let built = component::build(context, component)?;
         results.send(Ok((component.name.clone(), built))).context("another build has failed")?;

@@ -121,11 +121,9 @@ fn stored(built: &Built) -> Part {
 pub fn lock_date(lock: &Lock) -> Result<jiff::Timestamp> {
     let mut newest = None;
     for (suite, locked) in &lock.suites {
-        // Debian writes `UTC`, which RFC 2822 does not allow.
-        let text = locked.date.replace(" UTC", " +0000");
-        let date = jiff::fmt::rfc2822::parse(&text)
-            .with_context(|| format!("reading the date {:?} of suite {suite} in the lock", locked.date))?
-            .timestamp();
+        let date = locked
+            .signed_at()
+            .with_context(|| format!("reading the date {:?} of suite {suite} in the lock", locked.date))?;
         newest = newest.max(Some(date));
     }
     newest.context("the lock has no suite and thus no date: run `slipway lock`")

@@ -1,21 +1,58 @@
 //! The Go toolchain and the modules of Go components, downloaded by Go's own command.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component as PathComponent, Path, PathBuf};
 
 use crate::build::BuildContext;
 use crate::gomod;
 use crate::lock::component_inputs;
 use crate::profile::{Component, ToolSet};
+use crate::store::Store;
 use anyhow::Context as _;
 use image_format::Digest;
 use progress::{Amount, Outcome};
 
 /// A go.mod with its go.sum. Components can share one.
 pub(super) struct Module {
-    name: String,
+    pub(super) name: String,
     directory: PathBuf,
     files: [(&'static str, PathBuf); 2],
+}
+
+impl Module {
+    /// The files that a module proxy serves for this module, by their path there. Go needs only some of the `.mod` files.
+    pub(super) fn proxy_files(&self) -> anyhow::Result<Vec<String>> {
+        let [go_mod, go_sum] = self.files.each_ref().map(|(_, path)| {
+            std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
+        });
+        Ok(proxy_files(&go_mod?, &go_sum?))
+    }
+}
+
+fn proxy_files(go_mod: &str, go_sum: &str) -> Vec<String> {
+    // go.sum also has the code for the tests of dependencies.
+    let words = go_mod.split_whitespace();
+    let required: BTreeSet<(&str, &str)> = words.clone().zip(words.skip(1)).collect();
+    let mut files = Vec::new();
+    for line in go_sum.lines() {
+        let mut words = line.split_whitespace();
+        let (Some(path), Some(version)) = (words.next(), words.next()) else { continue };
+        let file = |version: &str, extension: &str| escaped(&format!("{path}/@v/{version}.{extension}"));
+        match version.strip_suffix("/go.mod") {
+            Some(version) => files.push(file(version, "mod")),
+            None if required.contains(&(path, version)) => {
+                files.extend([file(version, "info"), file(version, "zip")])
+            }
+            None => {}
+        }
+    }
+    files
+}
+
+/// Module proxies write `!a` for `A`.
+fn escaped(path: &str) -> String {
+    let letters = path.chars().map(|letter| (letter.is_ascii_uppercase().then_some('!'), letter));
+    letters.flat_map(|(mark, letter)| mark.into_iter().chain([letter.to_ascii_lowercase()])).collect()
 }
 
 /// The modules of components, by the digest of go.mod and go.sum.
@@ -69,25 +106,35 @@ pub(super) fn fetch(
         gomod::fetch_toolchain(store, go, unpack, waiting)?;
         task.finish(Outcome::Done(String::new()));
     }
-    fetch_modules(build, &gomod::goroot(store, go)?, modules)
+    fetch_modules(build, &gomod::goroot(store, go)?, modules, None)
 }
 
-fn fetch_modules(
+/// Whether the store has all that the module with these inputs requires.
+pub(super) fn has_module(store: &Store, inputs: &Digest) -> bool {
+    markers(store).join(inputs.to_string()).is_file()
+}
+
+/// Has a file for each go.mod and go.sum with all modules in the store.
+fn markers(store: &Store) -> PathBuf {
+    store.go_modules().join("slipway")
+}
+
+/// `from` is a directory that takes the place of the user's module proxy.
+pub(super) fn fetch_modules(
     build: &BuildContext,
     goroot: &Path,
     modules: &BTreeMap<Digest, Module>,
+    from: Option<&Path>,
 ) -> anyhow::Result<()> {
     let BuildContext { store, progress, .. } = build;
-    // A marker for each go.mod and go.sum with all modules in the store.
-    let markers = store.go_modules().join("slipway");
+    let markers = markers(store);
     std::fs::create_dir_all(&markers).with_context(|| format!("creating {}", markers.display()))?;
-    let missing: Vec<_> =
-        modules.iter().filter(|(inputs, _)| !markers.join(inputs.to_string()).is_file()).collect();
+    let missing: Vec<_> = modules.iter().filter(|(inputs, _)| !has_module(store, inputs)).collect();
     let steps = u64::try_from(missing.len()).unwrap_or(u64::MAX);
     let task = progress.task("fetch", "go modules", Amount::Steps(steps));
     for (inputs, module) in &missing {
         task.message(&format!("for {}", module.name));
-        gomod::fetch_modules(store, goroot, &module.directory, &module.files)?;
+        gomod::fetch_modules(store, goroot, &module.directory, &module.files, from)?;
         let marker = markers.join(inputs.to_string());
         std::fs::write(&marker, "").with_context(|| format!("writing {}", marker.display()))?;
         task.advance(1);
@@ -99,4 +146,19 @@ fn fetch_modules(
         Outcome::Done(format!("for {}", names.join(", ")))
     });
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_required_modules_need_their_code() {
+        let go_mod = "require a.example/Big v0.0.0\nreplace a.example/Big => a.example/Big v1.0.0\n";
+        let go_sum = "a.example/Big v1.0.0 h1:a\na.example/Big v1.0.0/go.mod h1:b\n\
+                      a.example/test v2.0.0 h1:c\na.example/test v2.0.0/go.mod h1:d\n";
+        let expected =
+            ["!big/@v/v1.0.0.info", "!big/@v/v1.0.0.zip", "!big/@v/v1.0.0.mod", "test/@v/v2.0.0.mod"];
+        assert_eq!(proxy_files(go_mod, go_sum), expected.map(|file| format!("a.example/{file}")));
+    }
 }

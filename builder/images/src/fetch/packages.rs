@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use crate::lock::{Lock, LockedPackage};
-use crate::mirror::Mirror;
-use crate::profile::{Component, ToolSet};
+use crate::lock::{Lock, LockedPackage, LockedSuite};
+use crate::mirror::Servers;
+use crate::profile::{Component, Suite, ToolSet};
 use crate::store::{Downloader, Origin, RemoteFile, Store};
 use image_format::Digest;
 use indicatif::HumanBytes;
@@ -34,11 +34,15 @@ impl PackageDownload {
         &self.package.sha256
     }
 
-    fn file(&self, mirror: &Mirror) -> RemoteFile {
-        let Self { needed_by, package } = self;
+    pub(super) fn name(&self) -> String {
+        format!("{}: {} {}", self.needed_by, self.package.name, self.package.version)
+    }
+
+    fn file(&self, servers: &Servers, suites: &BTreeMap<Suite, LockedSuite>) -> RemoteFile {
+        let package = &self.package;
         RemoteFile {
-            name: format!("{needed_by}: {} {}", package.name, package.version),
-            url: mirror.url(&package.suite, &package.path),
+            name: self.name(),
+            urls: servers.urls(&package.suite, suites.get(&package.suite), &package.path),
             digest: package.sha256,
             size: package.size,
         }
@@ -77,7 +81,8 @@ pub(super) fn needed(
 /// Downloads packages, the largest first. After an error, running downloads are kept for the next try.
 pub fn download_packages(
     mut downloads: Vec<PackageDownload>,
-    mirror: &Mirror,
+    servers: &Servers,
+    suites: &BTreeMap<Suite, LockedSuite>,
     store: &Store,
     progress: &Progress,
 ) -> anyhow::Result<Summary> {
@@ -95,7 +100,7 @@ pub fn download_packages(
     let outcome: Mutex<anyhow::Result<Summary>> = Mutex::new(Ok(summary));
     let worker = || {
         while let Some(download) = downloads.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let file = download.file(mirror);
+            let file = download.file(servers, suites);
             let part = progress.detail("fetch", &download.package.name, Amount::Bytes(file.size));
             let reported = Cell::new(0);
             let result = downloader.fetch(&file, &|done| {

@@ -40,9 +40,20 @@ pub struct Lock {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct LockedSuite {
     pub date: String,
+    /// When `slipway lock` first saw this state: the time for Debian's snapshot archive. Old locks have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<jiff::Timestamp>,
     pub in_release: Digest,
     /// Key fingerprints.
     pub signed_by: Vec<String>,
+}
+
+impl LockedSuite {
+    /// Parses `date`.
+    pub fn signed_at(&self) -> Result<jiff::Timestamp, jiff::Error> {
+        // Debian writes `UTC`, which RFC 2822 does not allow.
+        Ok(jiff::fmt::rfc2822::parse(&self.date.replace(" UTC", " +0000"))?.timestamp())
+    }
 }
 
 /// The Go toolchain that builds Go components.

@@ -9,10 +9,11 @@ use crate::deb::resolve::Universe;
 use crate::deb::unpack_packages;
 use crate::fetch::{PackageDownload, download_packages};
 use crate::gomod;
-use crate::mirror::Mirror;
+use crate::mirror::Servers;
 use crate::profile::{Profiles, Source, Suite, ToolSet};
 use crate::store::{Downloader, RemoteFile, Store};
 use anyhow::Context as _;
+use jiff::Timestamp;
 use pgp::composed::SignedPublicKey;
 use progress::{Amount, Outcome, Progress};
 
@@ -32,18 +33,19 @@ pub struct Renewed {
 pub fn renew(
     profiles: &Profiles,
     store: &Store,
-    mirror: Mirror,
+    servers: Servers,
     progress: &Progress,
 ) -> anyhow::Result<Renewed> {
     let archive = Archive {
         progress,
-        mirror,
+        servers,
+        now: Timestamp::from_second(Timestamp::now().as_second())?,
         downloader: Downloader::new(store)?,
         keys: release::load_keys(&profiles.keys_directory())?,
         previous: Lock::load(&profiles.lock_path()).ok(),
         store,
     };
-    progress.note(&format!("Debian packages from {}", archive.mirror));
+    progress.note(&format!("Debian packages from {}", archive.servers));
 
     let mut universe = Universe::default();
     let mut suites = BTreeMap::new();
@@ -87,7 +89,7 @@ pub fn renew(
     let mut go = None;
     for set in profiles.tools.values() {
         if let (Some(version), Some(resolved)) = (&set.go_toolchain, tools.get(&set.name)) {
-            go = Some(archive.resolve_go(set, version, &resolved.packages)?);
+            go = Some(archive.resolve_go(set, version, &resolved.packages, &suites)?);
         }
     }
     let lock = Lock::assemble(go, suites, tools, components);
@@ -110,7 +112,8 @@ fn suites_of(profiles: &Profiles) -> BTreeSet<Suite> {
 
 struct Archive<'a> {
     progress: &'a Progress,
-    mirror: Mirror,
+    servers: Servers,
+    now: Timestamp,
     downloader: Downloader,
     keys: Vec<SignedPublicKey>,
     previous: Option<Lock>,
@@ -122,10 +125,12 @@ impl Archive<'_> {
     fn read_suite(&self, suite: &Suite) -> anyhow::Result<(LockedSuite, Vec<Candidate>)> {
         let progress = self.progress;
         let task = progress.task("read", suite.as_str(), Amount::Unknown);
-        let url = self.mirror.url(suite, &format!("dists/{suite}/InRelease"));
-        let text = self.downloader.text(&url, RELEASE_SIZE_MAX)?;
-        let release = Release::verify(suite.as_str(), &text, &self.keys, jiff::Timestamp::now())?;
-        if let Some(locked) = self.previous.as_ref().and_then(|lock| lock.suites.get(suite)) {
+        let urls = |path: &str| self.servers.urls_at(suite, &[self.now], path);
+        let release = urls(&format!("dists/{suite}/InRelease"));
+        let text = self.downloader.text(release.first().context("no server is known")?, RELEASE_SIZE_MAX)?;
+        let release = Release::verify(suite.as_str(), &text, &self.keys, self.now)?;
+        let previous = self.previous.as_ref().and_then(|lock| lock.suites.get(suite));
+        if let Some(locked) = previous {
             release.refuse_older_than(&locked.date)?;
         }
         let mut candidates = Vec::new();
@@ -139,7 +144,7 @@ impl Archive<'_> {
             // Mirrors keep files under their digest while an update replaces the plain names.
             let path = format!("dists/{suite}/{area}/binary-amd64/by-hash/SHA256/{digest}");
             let name = format!("package list of {suite}/{area}");
-            let list = RemoteFile { url: self.mirror.url(suite, &path), name, digest, size };
+            let list = RemoteFile { urls: urls(&path), name, digest, size };
             self.downloader.fetch(&list, &|_| ())?;
             let blob = self.store.blob(&list.name, &digest)?;
             let file = std::fs::File::open(&blob).with_context(|| format!("opening {}", blob.display()))?;
@@ -149,9 +154,14 @@ impl Archive<'_> {
         }
         let signers = release.signed_by.join(", ");
         task.finish(Outcome::Done(format!("{} packages, signed by {signers}", candidates.len())));
+        let in_release = image_format::Digest::of(text.as_bytes());
+        // An unchanged suite leaves the lock unchanged.
+        let seen =
+            previous.filter(|locked| locked.in_release == in_release).and_then(|locked| locked.snapshot);
         let locked = LockedSuite {
             date: release.date,
-            in_release: image_format::Digest::of(text.as_bytes()),
+            snapshot: seen.or(Some(self.now)),
+            in_release,
             signed_by: release.signed_by,
         };
         Ok((locked, candidates))
@@ -162,6 +172,7 @@ impl Archive<'_> {
         set: &ToolSet,
         version: &str,
         packages: &BTreeSet<LockedPackage>,
+        suites: &BTreeMap<Suite, LockedSuite>,
     ) -> anyhow::Result<LockedGo> {
         let locked = self.previous.as_ref().and_then(|lock| lock.go.as_ref());
         if let Some(locked) = locked.filter(|locked| locked.version == version) {
@@ -171,7 +182,7 @@ impl Archive<'_> {
         let packages: Vec<&LockedPackage> = packages.iter().collect();
         let needed_by = format!("tool set {}", set.name);
         let downloads = packages.iter().map(|package| PackageDownload::new(&needed_by, package));
-        download_packages(downloads.collect(), &self.mirror, self.store, progress)?;
+        download_packages(downloads.collect(), &self.servers, suites, self.store, progress)?;
         let name = set.name.as_str();
         let bootstrap = unpack_packages(self.store, name, &packages, &set.links, &set.leave_out, progress)?;
         let task = progress.task("fetch", &format!("go {version}"), Amount::Unknown);

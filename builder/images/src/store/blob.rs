@@ -1,15 +1,23 @@
 //! Files of the store by their SHA-256.
 
 use std::fs::{File, Permissions};
-use std::io::Write;
+use std::io::{BufRead as _, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use image_format::Digest;
+use sha2::{Digest as _, Sha256};
 
 use super::entry::sync_directory;
 use super::{Store, failed};
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected sha256 {expected}, got {found}")]
+pub struct WrongDigest {
+    expected: Digest,
+    found: Digest,
+}
 
 impl Store {
     #[must_use]
@@ -35,14 +43,31 @@ impl Store {
     pub fn keep(&self, bytes: &[u8]) -> Result<Digest> {
         let digest = Digest::of(bytes);
         if !self.has_blob(&digest) {
-            let directory = self.root.join("tmp");
-            let writing = || failed("writing to", &directory);
-            let mut file = tempfile::NamedTempFile::new_in(&directory).map_err(writing())?;
-            file.write_all(bytes).map_err(writing())?;
-            let (file, path) = file.keep().map_err(|error| writing()(error.error))?;
-            self.place(&file, &path, &digest)?;
+            self.receive(bytes, &digest)?;
         }
         Ok(digest)
+    }
+
+    /// Adds a blob if it has the digest `expected`. Replaces the store's copy, which may be damaged.
+    pub fn receive(&self, from: impl Read, expected: &Digest) -> Result<()> {
+        let directory = self.root.join("tmp");
+        let writing = || failed("writing to", &directory);
+        let mut file = tempfile::NamedTempFile::new_in(&directory).map_err(writing())?;
+        let (mut from, mut hasher) = (BufReader::with_capacity(1 << 17, from), Sha256::new());
+        loop {
+            let bytes = from.fill_buf()?;
+            if bytes.is_empty() {
+                break;
+            }
+            hasher.update(bytes);
+            file.write_all(bytes).map_err(writing())?;
+            let count = bytes.len();
+            from.consume(count);
+        }
+        let found = Digest::from_bytes(hasher.finalize().into());
+        ensure!(found == *expected, WrongDigest { expected: *expected, found });
+        let (file, path) = file.keep().map_err(|error| writing()(error.error))?;
+        self.place(&file, &path, expected)
     }
 
     /// Moves a complete file of the store to the path for its digest.

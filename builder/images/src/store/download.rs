@@ -13,10 +13,11 @@ use anyhow::{Context as _, Result, bail, ensure};
 use image_format::Digest;
 use reqwest::StatusCode;
 use reqwest::blocking::Client;
-use reqwest::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue};
+use reqwest::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue, RETRY_AFTER};
 use rustls::{ClientConfig, RootCertStore};
 use sha2::{Digest as _, Sha256};
 
+use super::rate_limit::{self, Pause};
 use super::{Store, failed};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,7 +31,8 @@ const BUFFER_SIZE: usize = 1 << 17;
 pub struct RemoteFile {
     /// For error messages, such as `component haproxy: haproxy 3.0.11-1`.
     pub name: String,
-    pub url: String,
+    /// If a server refuses a request, the next address is tried.
+    pub urls: Vec<String>,
     pub digest: Digest,
     /// In bytes.
     pub size: u64,
@@ -49,6 +51,7 @@ pub enum Origin {
 pub struct Downloader {
     store: Store,
     client: Client,
+    pause: Pause,
 }
 
 /// Result of an HTTP request.
@@ -56,6 +59,9 @@ enum Attempt {
     /// The server has no more data.
     Complete,
     Interrupted(String),
+    /// The server asks for fewer requests, perhaps with a time to wait.
+    Limited(Option<Duration>),
+    Refused(StatusCode),
 }
 
 /// The consequence of an HTTP response.
@@ -68,6 +74,7 @@ enum Action {
     Restart,
     GiveUp,
     Retry,
+    Wait,
 }
 
 fn action(status: StatusCode, headers: &HeaderMap, have: u64) -> Action {
@@ -75,7 +82,9 @@ fn action(status: StatusCode, headers: &HeaderMap, have: u64) -> Action {
         StatusCode::OK => Action::Overwrite,
         StatusCode::PARTIAL_CONTENT if range_start(headers) == Some(have) => Action::Append,
         StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => Action::Restart,
-        StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => Action::Retry,
+        StatusCode::TOO_MANY_REQUESTS => Action::Wait,
+        StatusCode::SERVICE_UNAVAILABLE if headers.contains_key(RETRY_AFTER) => Action::Wait,
+        StatusCode::REQUEST_TIMEOUT => Action::Retry,
         status if status.is_server_error() => Action::Retry,
         _ => Action::GiveUp,
     }
@@ -103,7 +112,11 @@ impl Downloader {
             .timeout(READ_TIMEOUT)
             .tls_backend_preconfigured(tls()?)
             .build();
-        Ok(Self { store: store.clone(), client: client.context("preparing downloads")? })
+        Ok(Self {
+            store: store.clone(),
+            client: client.context("preparing downloads")?,
+            pause: Pause::default(),
+        })
     }
 
     /// Downloads a small text without a known digest.
@@ -137,7 +150,7 @@ impl Downloader {
         let resumed_at = partial.size;
         loop {
             let from_start = partial.size == 0;
-            self.complete(file, &mut partial, progress)?;
+            let url = self.complete_from_any(file, &mut partial, progress)?;
             let digest = partial.digest()?;
             if digest == file.digest {
                 partial.finish(&self.store, &file.digest)?;
@@ -148,41 +161,86 @@ impl Downloader {
             // The damage can be in the part from an earlier download.
             ensure!(
                 !from_start,
-                "{}: {} has the wrong contents: expected sha256 {} ({} bytes), got {digest} ({size} bytes); try \
+                "{}: {url} has the wrong contents: expected sha256 {} ({} bytes), got {digest} ({size} bytes); try \
                  another mirror with --debian-mirror URL, or run `slipway lock` if the archive has changed",
                 file.name,
-                file.url,
                 file.digest,
                 file.size
             );
         }
     }
 
-    fn complete(&self, file: &RemoteFile, partial: &mut Partial, progress: &dyn Fn(u64)) -> Result<()> {
-        let mut attempts = 0;
+    /// Returns the address that had the file.
+    fn complete_from_any<'a>(
+        &self,
+        file: &'a RemoteFile,
+        partial: &mut Partial,
+        progress: &dyn Fn(u64),
+    ) -> Result<&'a str> {
+        let mut refusals = String::new();
+        for url in &file.urls {
+            let Some(status) = self.complete(file, url, partial, progress)? else { return Ok(url) };
+            refusals += &format!("\n  {url} answered {status}");
+        }
+        bail!(
+            "{}: no server has this file:{refusals}\nName a mirror that has it with --debian-mirror URL, or a snapshot \
+             archive with --debian-snapshot URL, or import the sources of a release with `slipway fetch --input FILE`. \
+             If a proxy has answered, check http_proxy, https_proxy and no_proxy",
+            file.name
+        )
+    }
+
+    /// Returns the status of a server that refuses the request.
+    fn complete(
+        &self,
+        file: &RemoteFile,
+        url: &str,
+        partial: &mut Partial,
+        progress: &dyn Fn(u64),
+    ) -> Result<Option<StatusCode>> {
+        let (mut attempts, mut waited) = (0, Duration::ZERO);
         while partial.size != file.size {
+            self.pause.wait();
             let before = partial.size;
-            let reason = match self.attempt(file, partial, progress)? {
-                Attempt::Complete => return Ok(()),
+            let reason = match self.attempt(file, url, partial, progress)? {
+                Attempt::Complete => break,
+                Attempt::Refused(status) => return Ok(Some(status)),
                 Attempt::Interrupted(reason) => reason,
+                Attempt::Limited(asked) => {
+                    let delay = rate_limit::delay(asked, waited).with_context(|| {
+                        format!(
+                            "{}: downloading {url}: the server limits the rate of requests; run the command again \
+                             later to resume, or name a mirror with --debian-mirror URL",
+                            file.name
+                        )
+                    })?;
+                    self.pause.extend(delay);
+                    waited += delay;
+                    continue;
+                }
             };
             attempts = if partial.size > before { 0 } else { attempts + 1 };
             tracing::debug!(name = file.name, size = partial.size, reason, "download interrupted");
             ensure!(
                 attempts < ATTEMPTS,
-                "{}: downloading {} stopped after {} of {} bytes: {reason}; run the command again to resume",
+                "{}: downloading {url} stopped after {} of {} bytes: {reason}; run the command again to resume",
                 file.name,
-                file.url,
                 partial.size,
                 file.size
             );
             std::thread::sleep(backoff(attempts));
         }
-        Ok(())
+        Ok(None)
     }
 
-    fn attempt(&self, file: &RemoteFile, partial: &mut Partial, progress: &dyn Fn(u64)) -> Result<Attempt> {
-        let mut request = self.client.get(&file.url);
+    fn attempt(
+        &self,
+        file: &RemoteFile,
+        url: &str,
+        partial: &mut Partial,
+        progress: &dyn Fn(u64),
+    ) -> Result<Attempt> {
+        let mut request = self.client.get(url);
         if partial.size > 0 {
             request = request.header("Range", format!("bytes={}-", partial.size));
             if let Some(validator) = partial.validator()? {
@@ -205,18 +263,12 @@ impl Downloader {
                 return Ok(Attempt::Interrupted("the server cannot resume".to_owned()));
             }
             Action::Retry => return Ok(Attempt::Interrupted(format!("the server answered {status}"))),
-            Action::GiveUp if status == StatusCode::NOT_FOUND => bail!(
-                "{}: {} answered {status}: a newer version has probably replaced it; run `slipway lock`, or name a \
-                 mirror that keeps old versions with --debian-mirror URL",
-                file.name,
-                file.url
-            ),
-            Action::GiveUp => bail!(
-                "{}: the server or a proxy answered {status} for {}; name another mirror with --debian-mirror URL, or \
-                 check http_proxy, https_proxy and no_proxy",
-                file.name,
-                file.url
-            ),
+            Action::Wait => {
+                let header = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+                let asked = header.and_then(|text| rate_limit::retry_after(text, jiff::Timestamp::now()));
+                return Ok(Attempt::Limited(asked));
+            }
+            Action::GiveUp => return Ok(Attempt::Refused(status)),
         }
         // One byte more than expected shows that the file is too long.
         let limit = (file.size + 1).saturating_sub(partial.size);

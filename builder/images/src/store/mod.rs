@@ -13,6 +13,7 @@ use sha2::Digest as _;
 pub mod blob;
 pub mod download;
 pub mod entry;
+mod rate_limit;
 
 pub use download::{Downloader, Origin, RemoteFile};
 pub use entry::{Area, Entry, EntryWriter};

@@ -117,14 +117,17 @@ pub fn fetch(
 fn copy<'a>(store: &Store, cargo_home: &Path, crates: &[&'a LockedCrate]) -> Result<Vec<&'a LockedCrate>> {
     let mut missing = Vec::new();
     for locked in crates {
-        match cached(cargo_home, locked)? {
-            Some(bytes) => {
-                store.keep(&bytes)?;
-            }
-            None => missing.push(*locked),
+        if !copy_cached(store, cargo_home, locked)? {
+            missing.push(*locked);
         }
     }
     Ok(missing)
+}
+
+/// Copies a crate from cargo's cache into the store. Returns false if the cache lacks it.
+pub(crate) fn copy_cached(store: &Store, cargo_home: &Path, locked: &LockedCrate) -> Result<bool> {
+    let Some(bytes) = cached(cargo_home, locked)? else { return Ok(false) };
+    store.keep(&bytes).map(|_| true)
 }
 
 fn cached(cargo_home: &Path, locked: &LockedCrate) -> Result<Option<Vec<u8>>> {
