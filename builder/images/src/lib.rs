@@ -11,6 +11,7 @@ pub mod emit;
 pub mod fetch;
 pub mod file_contents;
 pub mod gomod;
+pub mod host;
 pub mod inspect;
 pub mod lock;
 pub mod make;

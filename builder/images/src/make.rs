@@ -1,6 +1,6 @@
 //! Makes everything that boots, from the profiles to the output directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use crate::build::{BuildContext, Built, Estimate};
 use crate::compose::{self, Rootfs, TrustedKey};
 use crate::emit::{self, BootFiles, BootTools, Kernel, Medium, Release, RoleImage, Signatures};
 use crate::fetch::{self, Sources};
+use crate::host::{self, Work};
 use crate::profile::{Component, ComponentName, Profiles, Source};
 use crate::recipe::linux_image;
 use crate::sbom;
@@ -56,15 +57,31 @@ pub enum Made<'a> {
     },
 }
 
+impl Order {
+    /// Fails with all that keeps this computer from making the order. Returns the components that the store lacks.
+    pub fn check<'a>(&self, build: &'a BuildContext) -> Result<Vec<&'a Component>> {
+        let components = &self.all_components(&build.profiles)?;
+        host::check(
+            build,
+            Work { components, roles: &self.roles, out: &self.out, runs_tools: !self.media.is_empty() },
+        )
+    }
+
+    fn all_components(&self, profiles: &Profiles) -> Result<BTreeSet<ComponentName>> {
+        let mut names = compose::needs(&self.roles, profiles)?;
+        names.extend(self.components.iter().cloned());
+        if !self.media.is_empty() {
+            names.insert(KERNEL.parse()?);
+        }
+        Ok(names)
+    }
+}
+
 /// Makes all of an order, and reports each part when it is finished.
 pub fn make(build: &Arc<BuildContext>, order: &Order, report: &dyn Fn(Made<'_>)) -> Result<()> {
     let profiles = &build.profiles;
-    let mut names = compose::needs(&order.roles, profiles)?;
-    names.extend(order.components.iter().cloned());
-    if !order.media.is_empty() {
-        names.insert(KERNEL.parse()?);
-    }
-    let missing = build.missing(&names)?;
+    let names = order.all_components(profiles)?;
+    let missing = order.check(build)?;
     if let Some(text) = Estimate::of(&missing).announcement() {
         build.progress.note(&text);
     }

@@ -18,25 +18,22 @@ use crate::make::{Order, make};
 
 /// Fails with the place of the first difference between `file`, a boot medium of `role`, and a new build.
 pub fn verify(build: &Arc<BuildContext>, file: &Path, role: &str, trusted: Vec<TrustedKey>) -> Result<()> {
-    let tools = BootTools::new(fetch::tools(build, TOOL_SET)?);
     let work = tempfile::tempdir().context("creating a directory for the comparison")?;
     let (published, out) = (work.path().join("published"), work.path().join("out"));
+    let (roles, media) = (vec![role.to_owned()], vec![Medium::Disk]);
+    let signatures = Signatures::Of(published.clone());
+    let mut order = Order { roles, components: Vec::new(), media, out, trusted, signer: None, signatures };
+    // All media need the same of this computer, and the tools that find the file's kind are a download.
+    order.check(build)?;
+    let tools = BootTools::new(fetch::tools(build, TOOL_SET)?);
     fs::create_dir(&published).context("creating a directory for the comparison")?;
     let unpacked = Unpacked::of(&tools, file, &published)?;
-    let rebuilt = out.join(role).join(match unpacked.medium {
+    order.media = vec![unpacked.medium];
+    let rebuilt = order.out.join(role).join(match unpacked.medium {
         Medium::Iso => format!("{role}.iso"),
         Medium::Uki => KERNEL.to_owned(),
         _ => disk::RAW.to_owned(),
     });
-    let order = Order {
-        roles: vec![role.to_owned()],
-        components: Vec::new(),
-        media: vec![unpacked.medium],
-        out,
-        trusted,
-        signer: None,
-        signatures: Signatures::Of(published),
-    };
     let comparing = || format!("comparing {} with a new build", file.display());
     make(build, &order, &|_| ()).with_context(comparing)?;
     if let Some(offset) = first_difference(&unpacked.file, &rebuilt).with_context(comparing)? {

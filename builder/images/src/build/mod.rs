@@ -70,7 +70,7 @@ impl BuildContext {
         if let Some(rust) = self.rust.get() {
             return Ok(rust);
         }
-        let found = RustToolchain::of(&self.profiles.root)?;
+        let found = RustToolchain::of(&self.profiles.root, &self.options)?;
         Ok(self.rust.get_or_init(|| found))
     }
 

@@ -29,6 +29,11 @@ impl TrustedKey {
     pub fn parse(text: &str) -> Result<Self> {
         Ok(Self { key: trust::envelope::PublicKey::parse(text)?, text: format!("{}\n", text.trim_end()) })
     }
+
+    #[must_use]
+    pub fn text(&self) -> &str {
+        &self.text
+    }
 }
 
 pub(super) struct ImageInfo<'a> {

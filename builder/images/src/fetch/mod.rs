@@ -11,7 +11,7 @@ use crate::build::BuildContext;
 use crate::profile::{Component, ComponentName, Profiles, Source, ToolSet};
 use crate::recipe::cargo::crates::LockedCrate;
 use crate::recipe::{cargo, tool_set};
-use crate::{compose, gomod};
+use crate::{compose, emit, gomod, host};
 
 pub mod file;
 mod golang;
@@ -119,8 +119,21 @@ pub(crate) fn download_except_go(build: &BuildContext, sources: &Sources<'_>) ->
 /// Unpacks a tool set. Missing packages are downloaded, except offline.
 pub fn tools(build: &BuildContext, name: &str) -> Result<PathBuf> {
     let sources = Sources { components: Vec::new(), tools: vec![build.profiles.tool_set(name)?] };
-    download(build, &sources)?;
+    if missing_bytes(build, &sources)? > 0 {
+        // The programs of the other sets run on the host.
+        if name == emit::TOOL_SET {
+            host::sandbox(build)?;
+        }
+        download(build, &sources)?;
+    }
     build.tools(name)
+}
+
+/// The size of the Debian packages that the store lacks.
+pub(crate) fn missing_bytes(build: &BuildContext, sources: &Sources<'_>) -> Result<u64> {
+    let packages = packages::needed(&build.lock, &sources.components, &sources.tools)?;
+    let missing = packages.iter().filter(|package| !build.store.has_blob(package.digest()));
+    Ok(missing.map(packages::PackageDownload::size).sum())
 }
 
 /// Fails with the sources that the store lacks, and `hint`.

@@ -34,6 +34,11 @@ impl PackageDownload {
         &self.package.sha256
     }
 
+    /// In bytes.
+    pub(super) fn size(&self) -> u64 {
+        self.package.size
+    }
+
     pub(super) fn name(&self) -> String {
         format!("{}: {} {}", self.needed_by, self.package.name, self.package.version)
     }

@@ -83,7 +83,8 @@ fn inner() -> Result<u8> {
 
     prctl::set_no_new_privs().context("setting no_new_privs")?;
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
-    let (program, arguments) = spec.command.split_first().context("starting a step: no command")?;
+    // A probe has no command.
+    let Some((program, arguments)) = spec.command.split_first() else { return Ok(0) };
     let errors = log.try_clone().context("sharing the log")?;
     let step = Command::new(program)
         .args(arguments)

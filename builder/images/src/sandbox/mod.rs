@@ -195,6 +195,11 @@ impl Sandbox {
             .map_or(self.work.as_path(), |mount| mount.source.as_path())
     }
 
+    /// Enters and leaves the sandbox, to see whether this host allows it.
+    pub fn probe(&self) -> Result<(), SandboxError> {
+        self.run(&[], "/", &self.work.join("log"))
+    }
+
     /// Runs `command` in `directory` and appends its output to `log`.
     ///
     /// The sandbox ends with the calling thread.
