@@ -13,6 +13,7 @@ use std::process::{Command, ExitStatus, Stdio};
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) mod cpu;
 pub mod entry;
 mod mounts;
 mod refusal;
@@ -257,6 +258,7 @@ impl Sandbox {
         if let Some(mut stderr) = helper.stderr.take() {
             stderr.read_to_string(&mut message).map_err(failed("reading from"))?;
         }
+        cpu::account(&helper);
         let status = helper.wait().map_err(failed("waiting for"))?;
         Ok((status, message))
     }
