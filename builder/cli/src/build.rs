@@ -14,7 +14,7 @@ use images::profile::{ComponentName, Profiles};
 use images::size::{Sizes, mib};
 use serde_json::json;
 
-use crate::Context;
+use crate::{Context, OUT, freshness};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -40,7 +40,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE.key")]
     update_key: Option<PathBuf>,
     /// Output directory: images in OUT/ROLE, kernels in OUT/kernel, tools in OUT/tools
-    #[arg(short, long, value_name = "DIR", default_value = "out")]
+    #[arg(short, long, value_name = "DIR", default_value = OUT)]
     out: PathBuf,
     /// Public key that may sign the machines' configs. Default: all of `~/.config/slipway/keys`, or else a new one there
     #[arg(long = "trust-key", value_name = "FILE.pub")]
@@ -53,11 +53,22 @@ pub struct Args {
     cold: bool,
 }
 
+impl Args {
+    /// Whether `slipway lab up` would build the same.
+    fn is_plain(&self) -> bool {
+        let has_settings = self.kubernetes.is_some() || self.cluster.is_some() || self.dev;
+        let has_own_keys = self.trust_first || !self.trust_keys.is_empty();
+        !has_settings && !has_own_keys && self.media.is_empty() && self.out == Path::new(OUT)
+    }
+}
+
 pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     let has_keys = !args.roles.is_empty() && !args.trust_first;
     if has_keys && args.trust_keys.is_empty() {
         crate::keys::create_first(context)?;
     }
+    // Before the build, during which the user may edit files.
+    let inputs = args.is_plain().then(|| freshness::inputs(context)).transpose()?;
     let order = Order {
         trusted: if has_keys { trusted(&args.trust_keys)? } else { Vec::new() },
         // Now, because it may ask for a passphrase.
@@ -80,7 +91,11 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     if args.dev {
         build.profiles.compile_for_development();
     }
-    make(&Arc::new(build), &order, &|made| report(made, context))
+    if inputs.is_none() {
+        freshness::forget(&order)?;
+    }
+    make(&Arc::new(build), &order, &|made| report(made, context))?;
+    inputs.map_or(Ok(()), |inputs| freshness::record(&order, &inputs))
 }
 
 /// Adds the settings of a cluster to all roles.

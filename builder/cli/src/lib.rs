@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod completion;
 pub mod config;
 pub mod fetch;
+mod freshness;
 pub mod inspect;
 pub mod keys;
 pub mod lab;

@@ -4,10 +4,24 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use image_format::Digest;
+use images::recipe::sources;
 use images::store::{Area, Entry, KeyHasher, Store};
 
 /// Contents by their path in the checkout.
 static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/sources.rs"));
+
+/// `init` uses two packages of `builder/`.
+const BUILT_FROM: [&str; 8] = [
+    "Cargo.lock",
+    "Cargo.toml",
+    "builder/format",
+    "builder/trust",
+    "init",
+    "kernel-config",
+    "profiles",
+    "rust-toolchain.toml",
+];
 
 /// The files below `directory`, by their path in it.
 pub fn below(directory: &str) -> impl Iterator<Item = (&'static Path, &'static [u8])> {
@@ -16,10 +30,27 @@ pub fn below(directory: &str) -> impl Iterator<Item = (&'static Path, &'static [
         .filter_map(move |(path, bytes)| Some((Path::new(path).strip_prefix(directory).ok()?, *bytes)))
 }
 
+pub fn digest() -> Digest {
+    FILES.iter().fold(KeyHasher::new("sources 1"), |key, (path, bytes)| key.field(path, bytes)).finish()
+}
+
+/// The digest of the files in a checkout that images are built from.
+pub fn digest_of_checkout(root: &Path) -> Result<Digest> {
+    let mut key = KeyHasher::new("checkout 1");
+    for part in BUILT_FROM.into_iter().filter(|part| root.join(part).exists()) {
+        let files = sources::read(&root.join(part), |entry| {
+            !["tests", "target"].iter().any(|name| entry.file_name() == *name)
+        })?;
+        for (path, bytes) in files {
+            key = key.field(&format!("{part}/{}", path.display()), bytes);
+        }
+    }
+    Ok(key.finish())
+}
+
 /// Returns a directory of the store that has the files.
 pub fn unpack(store: &Store) -> Result<PathBuf> {
-    let key = FILES.iter().fold(KeyHasher::new("sources 1"), |key, (path, bytes)| key.field(path, bytes));
-    let writer = match store.entry(Area::Trees, &key.finish(), || ())? {
+    let writer = match store.entry(Area::Trees, &digest(), || ())? {
         Entry::Ready(directory) => return Ok(directory),
         Entry::Vacant(writer) => writer,
     };

@@ -1,20 +1,10 @@
 //! The images of a lab: reads `artifacts.json` of each role.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use fleet::cluster::Plan;
 use image_format::artifacts::{Artifacts as Index, FILE};
-use images::emit::Signatures;
-use images::make::{Order, make};
 use machine_config::RoleName;
-
-use crate::{Context, build};
-
-/// The lab's kernel, below the directory of images.
-pub const UML_KERNEL: &str = "kernel/linux-um";
 
 /// A role's image. All paths are absolute.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,31 +18,6 @@ pub struct Artifacts {
     pub uml_kernel: PathBuf,
     /// The kernel's command line, with the root hash.
     pub cmdline: String,
-}
-
-/// Makes the images and programs that `out` lacks. Without keys of the user, machines accept any signer.
-pub fn make_missing(out: &Path, plan: &Plan, only: &[String], is_uml: bool, context: &Context) -> Result<()> {
-    let is_booted = |name: &str| only.is_empty() || only.iter().any(|only| only == name);
-    let machines = plan.machines.iter().filter(|machine| is_booted(machine.name.as_str()));
-    let roles: BTreeSet<String> = machines.map(|machine| machine.role.to_string()).collect();
-    let roles: Vec<String> = roles.into_iter().filter(|role| !out.join(role).join(FILE).exists()).collect();
-    // Images come with the kernel for QEMU.
-    let programs = [("kernel-um", is_uml, UML_KERNEL), ("kubectl", true, "tools/kubectl")];
-    let missing = programs.iter().filter(|(_, is_used, path)| *is_used && !out.join(path).exists());
-    let components = missing.map(|(name, ..)| name.parse()).collect::<Result<Vec<_>, _>>()?;
-    if roles.is_empty() && components.is_empty() {
-        return Ok(());
-    }
-    let order = Order {
-        roles,
-        components,
-        media: Vec::new(),
-        out: out.to_owned(),
-        trusted: build::default_keys()?,
-        signer: None,
-        signatures: Signatures::None,
-    };
-    make(&Arc::new(context.build(context.options())?), &order, &|_| ()).context("making images for the lab")
 }
 
 impl Artifacts {

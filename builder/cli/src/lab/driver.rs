@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result};
 use images::fetch;
 use lab::{Accelerator, DriverSpec, QemuProgram, kvm_works};
 
+use super::hardware::HardwareArgs;
 use crate::Context;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -18,24 +19,31 @@ pub enum Kind {
     Qemu,
 }
 
+/// What the user asks of QEMU.
+#[derive(Debug, Clone, Copy)]
+pub struct Wanted<'a> {
+    /// The program of `--qemu`.
+    pub named: Option<&'a Path>,
+    pub hardware: &'a HardwareArgs,
+}
+
+/// Whether [`choose`] returns User-mode Linux without a look at QEMU.
+pub fn is_surely_uml(kind: Option<Kind>) -> bool {
+    kind.map_or_else(|| !may_have_kvm(), |kind| kind == Kind::Uml)
+}
+
 /// `has_uml` says that the kernel for User-mode Linux is built. Otherwise, a download of QEMU may save its build.
-pub fn choose(
-    kind: Option<Kind>,
-    qemu: Option<&Path>,
-    has_uml: bool,
-    context: &Context,
-) -> Result<DriverSpec> {
-    match kind {
-        Some(Kind::Uml) => Ok(DriverSpec::Uml {}),
-        Some(Kind::Qemu) => Ok(with_program(find(qemu, context)?)),
-        None if !may_have_kvm() => Ok(DriverSpec::Uml {}),
-        None => {
-            let program = if has_uml { find_present(qemu, context) } else { find(qemu, context) };
-            match program.map(with_program) {
-                Ok(spec @ DriverSpec::Qemu { accelerator: Accelerator::Kvm, .. }) => Ok(spec),
-                _ => Ok(DriverSpec::Uml {}),
-            }
-        }
+pub fn choose(kind: Option<Kind>, qemu: Wanted<'_>, has_uml: bool, context: &Context) -> Result<DriverSpec> {
+    if is_surely_uml(kind) {
+        return Ok(DriverSpec::Uml {});
+    }
+    if kind.is_some() {
+        return Ok(with_program(find(qemu, context)?));
+    }
+    let program = if has_uml { find_present(qemu, context) } else { find(qemu, context) };
+    match program.map(with_program) {
+        Ok(spec @ DriverSpec::Qemu { accelerator: Accelerator::Kvm, .. }) => Ok(spec),
+        _ => Ok(DriverSpec::Uml {}),
     }
 }
 
@@ -51,25 +59,32 @@ fn with_program(program: QemuProgram) -> DriverSpec {
     DriverSpec::Qemu { program, accelerator }
 }
 
-/// Like [`find_present`], but downloads the locked program if there is none.
-pub fn find(named: Option<&Path>, context: &Context) -> Result<QemuProgram> {
+/// Like [`find_present`], but downloads the locked program if none is fit.
+pub fn find(qemu: Wanted<'_>, context: &Context) -> Result<QemuProgram> {
+    let why = match find_present(qemu, context) {
+        Err(why) if qemu.named.is_none() => why,
+        found => return found,
+    };
+    if !context.json {
+        context.progress.note(&format!("{why:#}: using the locked QEMU"));
+    }
     let download =
         || anyhow::Ok(QemuProgram::in_tree(&fetch::tools(&context.build(context.options())?, TOOLS)?)?);
-    match find_present(named, context) {
-        Err(_) if named.is_none() => download().with_context(|| {
-            format!("downloading QEMU; or install {INSTALLED}, name one with --qemu, or use --driver uml")
-        }),
-        found => found,
-    }
+    download().with_context(|| {
+        format!("downloading QEMU; or install {INSTALLED}, name one with --qemu, or use --driver uml")
+    })
 }
 
-/// The named program, or the locked one in the store, or the installed one.
-fn find_present(named: Option<&Path>, context: &Context) -> Result<QemuProgram> {
-    match named {
-        Some(path) if path.is_dir() => Ok(QemuProgram::in_tree(path)?),
-        Some(path) => Ok(QemuProgram::installed(path.to_owned())),
-        None => locked(context).or_else(|why| on_path(INSTALLED).map(QemuProgram::installed).ok_or(why)),
-    }
+/// The named program, or the locked one in the store, or the installed one if it is fit.
+fn find_present(qemu: Wanted<'_>, context: &Context) -> Result<QemuProgram> {
+    let fit = |program| qemu.hardware.check(&program).map(|()| program);
+    let Some(path) = qemu.named else {
+        let installed = || on_path(INSTALLED).with_context(|| format!("{INSTALLED} is not installed"));
+        return locked(context).or_else(|_| fit(QemuProgram::installed(installed()?)));
+    };
+    let program =
+        if path.is_dir() { QemuProgram::in_tree(path)? } else { QemuProgram::installed(path.to_owned()) };
+    fit(program).context("checking the QEMU of --qemu; without the option, slipway takes the locked one")
 }
 
 const INSTALLED: &str = "qemu-system-x86_64";

@@ -104,6 +104,15 @@ impl HardwareArgs {
         }
     }
 
+    /// Fails unless `program` has all that these options need.
+    pub fn check(&self, program: &QemuProgram) -> Result<()> {
+        program.check()?;
+        if self.boot.is_some() && self.firmware != Some(FirmwareKind::Bios) {
+            self.ovmf(program)?;
+        }
+        Ok(())
+    }
+
     /// Whether machines boot from a medium of their role.
     pub fn needs_media(&self) -> bool {
         self.boot.is_some()
@@ -160,6 +169,18 @@ impl HardwareArgs {
         Ok((boot, disks))
     }
 
+    /// The code of the UEFI firmware, and the template of its variables.
+    fn ovmf(&self, program: &QemuProgram) -> Result<[PathBuf; 2]> {
+        let Some(directory) = &self.ovmf else { return Ok(program.ovmf(self.secure_boot)?) };
+        let directory = std::path::absolute(directory)?;
+        let code =
+            directory.join(if self.secure_boot { "OVMF_CODE_4M.secboot.fd" } else { "OVMF_CODE_4M.fd" });
+        if !code.is_file() {
+            bail!("{} does not exist", code.display());
+        }
+        Ok([code, directory.join("OVMF_VARS_4M.fd")])
+    }
+
     fn firmware(&self, program: &QemuProgram, medium: Medium) -> Result<Firmware> {
         match self.firmware {
             Some(FirmwareKind::Bios) if medium == Medium::Http => {
@@ -168,12 +189,7 @@ impl HardwareArgs {
             Some(FirmwareKind::Bios) if self.secure_boot => bail!("--secure-boot needs --firmware uefi"),
             Some(FirmwareKind::Bios) => Ok(Firmware::Bios {}),
             None | Some(FirmwareKind::Uefi) => {
-                let ovmf = self.ovmf.as_ref().map_or_else(|| Ok(program.ovmf()), std::path::absolute)?;
-                let code = if self.secure_boot { "OVMF_CODE_4M.secboot.fd" } else { "OVMF_CODE_4M.fd" };
-                let [code, variables] = [code, "OVMF_VARS_4M.fd"].map(|name| ovmf.join(name));
-                if !code.is_file() {
-                    bail!("{} does not exist (install the package ovmf)", code.display());
-                }
+                let [code, variables] = self.ovmf(program)?;
                 Ok(Firmware::Uefi { code, variables, secure_boot: self.secure_boot })
             }
         }

@@ -21,6 +21,7 @@ mod machine;
 mod network_boot;
 mod qemu;
 mod record;
+mod refresh;
 pub mod running;
 mod secure_boot;
 mod setup;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 
 use super::driver;
+use super::hardware::HardwareArgs;
 use crate::Context;
 
 #[derive(Debug, clap::Args)]
@@ -20,7 +21,10 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, context: &Context) -> Result<()> {
-    let program = driver::find(args.qemu.as_deref(), context)?;
+    let program = driver::find(
+        driver::Wanted { named: args.qemu.as_deref(), hardware: &HardwareArgs::default() },
+        context,
+    )?;
     let error = program.command().args(&args.args).exec();
     Err(error).with_context(|| format!("starting {}", program.program.display()))
 }

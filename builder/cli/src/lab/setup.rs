@@ -80,7 +80,7 @@ pub fn describe(
             options.data_disks.get(machine.name.as_str()).map_or(&[], Vec::as_slice),
             &format!("slipway.registry-mirror={mirror}"),
         )?;
-        let needed = machine.parts.iter().copied().map(memory).sum::<u32>() + hardware::boot_mib(&start);
+        let needed = usual_mib(machine) + hardware::boot_mib(&start);
         let (boot, disks) = start;
         let model = matches!(options.driver, DriverSpec::Qemu { .. }).then(|| options.hardware.card());
         let cables = cables::of(plan, *index, machine, model)?;
@@ -122,6 +122,11 @@ pub fn describe(
         tap: options.tap,
         restart_line: Some(RESTART_LINE.to_owned()),
     })
+}
+
+/// The memory of a machine's parts.
+pub fn usual_mib(machine: &PlannedMachine) -> u32 {
+    machine.parts.iter().copied().map(memory).sum()
 }
 
 /// MiB, as measured: with less the control plane stalls, and more is not used.

@@ -17,13 +17,14 @@ use lab::{DriverSpec, LabDir, LabName, Labs};
 use machine_config::Part;
 use machine_config::kubernetes::NetworkPlugin;
 
-use super::artifacts::{self, Artifacts};
+use super::artifacts::Artifacts;
 use super::hardware::HardwareArgs;
 use super::record::{UpRecord, kubeconfig_path};
+use super::refresh::Refresh;
 use super::setup::{self, LabOptions};
 use super::watch::{self, Interrupt};
 use super::{config_disk, down, driver, kubeconfig, labs, running, secure_boot, status};
-use crate::{Context, OUT, image_directory};
+use crate::{Context, OUT, freshness, image_directory};
 
 /// The file that `slipway cluster new` puts into a cluster's directory.
 const DESCRIPTION: &str = "cluster.toml";
@@ -66,7 +67,7 @@ pub struct Args {
     /// Boot the cluster in this directory, which slipway cluster new made. Default: a new cluster
     #[arg(long, value_name = "DIR", conflicts_with = "topology")]
     cluster: Option<PathBuf>,
-    /// Directory of the images. Default: `images` beside this program, or else `out`, where missing ones are built
+    /// Directory of the images. Default: `images` beside this program, or else `out`, where missing and outdated ones are built
     #[arg(long, value_name = "DIR")]
     images: Option<PathBuf>,
     /// Driver of the machines. Default: qemu where KVM works, or else uml
@@ -151,10 +152,9 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
     for (machine, disk) in &args.data_disk {
         data_disks.entry(machine.clone()).or_default().push(disk.clone());
     }
-    let has_uml = images.join(artifacts::UML_KERNEL).exists();
     let options = LabOptions {
         name: name.clone(),
-        driver: driver::choose(args.hardware.driver(args.driver)?, args.qemu.as_deref(), has_uml, context)?,
+        driver: prepare(&args, &plan, &images, &labs, context)?,
         hardware: args.hardware.clone(),
         only: &args.only,
         data_disks,
@@ -166,10 +166,6 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         DriverSpec::Qemu { accelerator: lab::Accelerator::Tcg, .. } => 1200,
         _ => 300,
     }));
-    if args.images.is_none() && images.ends_with(OUT) && !args.hardware.needs_media() {
-        let is_uml = matches!(options.driver, DriverSpec::Uml {});
-        artifacts::make_missing(&images, &plan, &args.only, is_uml, context)?;
-    }
     let spec = setup::describe(&plan, options, |role| Artifacts::read(&images, role))?;
     let dir = labs.create(&spec)?;
     let cluster = match &args.cluster {
@@ -227,6 +223,44 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         println!("      slipway lab kubectl {name} -- apply --filename FILE");
     }
     Ok(())
+}
+
+/// Chooses the driver, and downloads and builds what the lab needs.
+fn prepare(args: &Args, plan: &Plan, images: &Path, labs: &Labs, context: &Context) -> Result<DriverSpec> {
+    let kind = args.hardware.driver(args.driver)?;
+    let is_booted = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
+    let machines = || plan.machines.iter().filter(|machine| is_booted(machine.name.as_str()));
+    let needed = machines().map(|machine| {
+        let named = args.memory.iter().rfind(|(name, _)| name == machine.name.as_str());
+        u64::from(named.map_or_else(|| setup::usual_mib(machine), |(_, mib)| *mib))
+    });
+    if let Some(warning) = memory_warning(needed.sum(), images::host::memory::available()) {
+        tracing::warn!("{warning}");
+    }
+    let builds = args.images.is_none() && images.ends_with(OUT) && !args.hardware.needs_media();
+    let roles = machines().map(|machine| machine.role.to_string()).collect();
+    let refresh = builds.then(|| Refresh::plan(images, roles, labs, context)).transpose()?;
+    // QEMU can be the first download.
+    if let Some(refresh) = refresh.as_ref().filter(|_| !driver::is_surely_uml(kind)) {
+        refresh.check(context)?;
+    }
+    let qemu = driver::Wanted { named: args.qemu.as_deref(), hardware: &args.hardware };
+    let driver = driver::choose(kind, qemu, images.join(freshness::UML_KERNEL.1).exists(), context)?;
+    if let Some(refresh) = refresh {
+        refresh.make(matches!(driver, DriverSpec::Uml {}), context)?;
+    }
+    Ok(driver)
+}
+
+/// Not an error, because machines take their memory only when they use it.
+fn memory_warning(needed_mib: u64, available: Option<u64>) -> Option<String> {
+    let free_mib = available? >> 20;
+    (free_mib < needed_mib).then(|| {
+        format!(
+            "the machines of this lab can use {needed_mib} MiB of memory, and {free_mib} MiB are free: end other \
+             programs, or boot fewer machines, such as with --topology single"
+        )
+    })
 }
 
 /// The named key, or the user's, or else a new one for this lab: the images of a release accept any.

@@ -84,6 +84,15 @@ impl Fixture {
         std::fs::write(path, text).unwrap();
     }
 
+    /// Writes a shell script beside the repository.
+    pub fn script(&self, name: &str, text: &str) {
+        let path = self.path(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        // Not written by this process: a child of another thread would inherit the open file, which then cannot run.
+        let write = "printf '#!/bin/sh\\n%s\\n' \"$1\" > \"$0\" && chmod +x \"$0\"";
+        assert!(Command::new("sh").args(["-c", write]).arg(path).arg(text).status().unwrap().success());
+    }
+
     /// Runs with an empty environment, this repository, store and mirror.
     pub fn slipway(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_slipway"));
@@ -95,6 +104,7 @@ impl Fixture {
             .env("SLIPWAY_STORE", self.store_path())
             .env("SLIPWAY_DEBIAN_MIRROR", self.mirror.url())
             .env("SLIPWAY_DEBIAN_SNAPSHOT", "off")
+            .env("HOME", self.path("home"))
             .current_dir(self.directory.path());
         command
     }
@@ -107,6 +117,11 @@ impl Fixture {
     pub fn partial(&self, digest: &Digest) -> PathBuf {
         self.store_path().join("partial").join(digest.to_string())
     }
+}
+
+/// Slipway's own repository.
+pub fn checkout() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Pseudo-random contents of the test package.

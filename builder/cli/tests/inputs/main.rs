@@ -1,14 +1,17 @@
-//! `slipway lock` and `slipway fetch` with a local mirror, and the certificate authorities in images.
+//! The inputs of images: locking and fetching with local servers, checks of the host, changed inputs, and the
+//! certificate authorities.
 
 #![allow(clippy::unwrap_used, reason = "what cannot be set up is a failed test")]
 
 mod certificates;
 mod fetching;
 mod fixture;
+mod host;
 #[cfg(feature = "lock")]
 mod locking;
 mod mirror;
 mod offline;
+mod outdated;
 mod proxy;
 #[allow(dead_code, reason = "other tests use the rest")]
 #[path = "../reference_tools/mod.rs"]

@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Output;
 
 use images::fetch::Sources;
 use images::profile::Profiles;
 
-use crate::fixture::{Fixture, SIZE, content, refused, succeeded};
+use crate::fixture::{Fixture, SIZE, checkout, content, refused, succeeded};
 
 const FILE: &str = "sources.tar.zst";
 
@@ -38,10 +38,6 @@ fn altered(file: &Path, change: impl Fn(&str, &mut Vec<u8>)) -> Vec<u8> {
         copy.append_data(&mut header, name, bytes.as_slice()).unwrap();
     }
     copy.into_inner().unwrap().finish().unwrap()
-}
-
-fn checkout() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 #[test]

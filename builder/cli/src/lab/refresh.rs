@@ -1,0 +1,94 @@
+//! Builds the images and programs of a lab that `out/` lacks, or whose inputs have changed.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use image_format::Digest;
+use images::emit::Signatures;
+use images::make::{Order, make};
+use lab::Labs;
+
+use super::record::UpRecord;
+use crate::freshness::{self, KUBECTL, State, UML_KERNEL};
+use crate::{Context, build};
+
+const MAKING: &str = "making images for the lab";
+
+#[derive(Debug)]
+pub struct Refresh<'a> {
+    out: &'a Path,
+    inputs: Digest,
+    roles: Vec<String>,
+    /// A running lab reads these images again whenever a machine reboots.
+    is_in_use: bool,
+}
+
+impl<'a> Refresh<'a> {
+    /// Finds what a lab with these roles needs, and names the images that stay although they may be old.
+    pub fn plan(out: &'a Path, roles: BTreeSet<String>, labs: &Labs, context: &Context) -> Result<Self> {
+        let mut is_in_use = false;
+        for lab in labs.list()?.iter().filter(|lab| lab.running) {
+            is_in_use |= UpRecord::find(&labs.dir(&lab.name))?.is_some_and(|record| record.images == out);
+        }
+        let inputs = freshness::inputs(context)?;
+        let mut refresh = Self { out, inputs, roles: Vec::new(), is_in_use };
+        for role in roles {
+            let why = match freshness::state(out, &freshness::index(&role), &inputs) {
+                State::Current => continue,
+                State::Foreign => {
+                    "was built with other options or by another slipway; delete it for a new one"
+                }
+                State::Outdated if is_in_use => "is out of date, but a running lab may use it",
+                State::Outdated | State::Missing => {
+                    refresh.roles.push(role);
+                    continue;
+                }
+            };
+            if !context.json {
+                context.progress.note(&format!("keeping {}, which {why}", out.join(role).display()));
+            }
+        }
+        Ok(refresh)
+    }
+
+    /// Fails with the obstacles of this computer, for a lab under QEMU.
+    pub fn check(&self, context: &Context) -> Result<()> {
+        let Some(order) = self.order(false)? else { return Ok(()) };
+        order.check(&context.build(context.options())?).map(drop).context(MAKING)
+    }
+
+    pub fn make(&self, is_uml: bool, context: &Context) -> Result<()> {
+        let Some(order) = self.order(is_uml)? else { return Ok(()) };
+        make(&Arc::new(context.build(context.options())?), &order, &|_| ()).context(MAKING)?;
+        freshness::record(&order, &self.inputs)
+    }
+
+    fn needs(&self, file: &Path) -> bool {
+        match freshness::state(self.out, file, &self.inputs) {
+            State::Missing => true,
+            State::Outdated => !self.is_in_use,
+            State::Current | State::Foreign => false,
+        }
+    }
+
+    /// Images come with the kernel for QEMU. Without keys of the user, machines accept any signer.
+    fn order(&self, is_uml: bool) -> Result<Option<Order>> {
+        let programs = [(UML_KERNEL, is_uml), (KUBECTL, true)].into_iter();
+        let needed = programs.filter(|((_, file), is_used)| *is_used && self.needs(Path::new(file)));
+        let components = needed.map(|((name, _), _)| name.parse()).collect::<Result<Vec<_>, _>>()?;
+        if self.roles.is_empty() && components.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Order {
+            roles: self.roles.clone(),
+            components,
+            media: Vec::new(),
+            out: self.out.to_owned(),
+            trusted: build::default_keys()?,
+            signer: None,
+            signatures: Signatures::None,
+        }))
+    }
+}
