@@ -18,6 +18,7 @@ mod life;
 mod links;
 mod machines;
 mod network_boot;
+mod other_host;
 mod own_objects;
 mod policies;
 mod postgres;
@@ -86,6 +87,7 @@ fn main() -> ExitCode {
             sites::trials(),
             company::trials(),
             docs::trials(),
+            other_host::trials(),
             vec![three::trial(), stacked::trial(), earlier_release::trial()],
         ]
         .into_iter()
