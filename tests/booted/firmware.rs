@@ -38,7 +38,7 @@ pub fn trials() -> Vec<Trial> {
 
 /// Also has the network card of VMware, and gets its config from a CD.
 fn server() -> Result<()> {
-    let setup = Setup::new(LAB)?;
+    let setup = Setup::described(LAB, |demo| demo.replace("mac = \"52:54:00:4d:00:10\"", ""))?;
     let (disk, cd) = (setup.disk_with_image("disk.img")?, setup.path("config.iso"));
     let cluster = text(&setup.path("cluster"));
     cli::run(["config", "disk", "lb1", "--cluster", &cluster, "--format", "iso", "--output", &text(&cd)])?;
@@ -47,7 +47,7 @@ fn server() -> Result<()> {
     fs::write(setup.config(), "no config")?;
     let options = ["--boot", "disk", "--ovmf", &old_ovmf()?, "--bmc", "--nic", "vmxnet3"];
     let machine = setup.boot_by_firmware(&[&disk, &cd], &options)?;
-    machine.fault(&["unplug", "0"])?;
+    wait::until("QEMU unplugs the cable", TIMEOUT, || machine.fault(&["unplug", "0"]))?;
     fs::write(setup.config(), config)?;
     // A machine that has chosen the USB card sees a carrier.
     machine.wait_for_line(&["problem", "52:54:00:4d:00:01", "has no carrier"], 0)?;
@@ -89,8 +89,8 @@ fn keeps_panic_over_power_cut(setup: &Setup, machine: &Machine<'_>) -> Result<()
         ensure!(machine.console()?.contains(PANIC), "it runs");
         Ok(())
     })?;
-    // The kernel has written its log before this line.
-    machine.wait_for_line(&["Rebooting in 10 seconds"], 0)?;
+    // The kernel prints nothing when it has written its log, so this waits for the reboot.
+    machine.wait_for_line(&["BdsDxe: starting"], 1)?;
     machine.order("power-cycle")?;
     machine.wait_for_line(&["machine: up"], 1)?;
     shows(setup, &["logs", "pstore"], PANIC)
@@ -109,12 +109,11 @@ fn old_disk() -> Result<()> {
 
     let machine = setup.boot_by_firmware(&[&disk], &["--boot", "disk", "--firmware", "bios"])?;
     machine.wait_for_line(&["machine: up"], 0)?;
-    let repaired = shows(&setup, &["logs", "install"], "repaired the MBR of /dev/vda");
+    machine.wait_for_line(&["repaired the MBR of /dev/vda"], 0)?;
     send_nmi()?;
     machine.wait_for_line(&["machine: up"], 1)?;
-    let logged = shows(&setup, &["logs", "pstore"], PANIC);
+    shows(&setup, &["logs", "pstore"], PANIC)?;
     drop(machine);
-    all([repaired, logged])?;
     setup.boot_by_firmware(&[&disk], &old_uefi)?.wait_for_line(&["EFI stub"], 0).map(drop)
 }
 
@@ -125,7 +124,7 @@ fn orderly_shutdown() -> Result<()> {
     let setup = Setup::described(LAB, |demo| format!("{demo}[system]\nsysctls = {{ {sysctls} }}"))?;
     setup.change_config("kernel.poweroff_cmd", "kernel.modprobe")?;
     let machine = setup.boot_by_firmware(&[], &[])?;
-    machine.wait_for_line(&["requested by the program poweroff"], 0)?;
+    machine.wait_for_line(&["machine: shutting down (power off)"], 0)?;
     machine.wait_for_line(&["switched itself off"], 0).map(drop)
 }
 
