@@ -107,11 +107,18 @@ fn old_disk() -> Result<()> {
         .boot_by_firmware(&[&disk], &old_uefi)?
         .wait_for_line(&["BdsDxe: failed to load", "Not Found"], 0)?;
 
-    let machine = setup.boot_by_firmware(&[&disk], &["--boot", "disk", "--firmware", "bios"])?;
+    let machine = setup
+        .boot_by_firmware(&[&disk], &["--boot", "disk", "--firmware", "bios", "--memory", "lb1=2048"])?;
     machine.wait_for_line(&["machine: up"], 0)?;
     machine.wait_for_line(&["repaired the MBR of /dev/vda"], 0)?;
-    send_nmi()?;
-    machine.wait_for_line(&["machine: up"], 1)?;
+    // KASLR sometimes puts the kernel where the log is.
+    for boots in 1..=3 {
+        send_nmi()?;
+        machine.wait_for_line(&["machine: up"], boots)?;
+        if machine.console()?.contains("the previous boot crashed") {
+            break;
+        }
+    }
     shows(&setup, &["logs", "pstore"], PANIC)?;
     drop(machine);
     setup.boot_by_firmware(&[&disk], &old_uefi)?.wait_for_line(&["EFI stub"], 0).map(drop)

@@ -13,7 +13,8 @@ use super::slot::{Slot, SlotImage};
 ///
 /// With a BIOS, ramoops keeps the kernel log of a panic or shutdown in 1 MiB of memory that survives a warm reboot. The
 /// kernel chooses the place. A fixed one (`memmap=`) is unknown to firmware and boot loaders, which may put the kernel
-/// there, and it turns physical KASLR off. The log is lost if the place moves, or firmware clears the memory.
+/// there, and it turns physical KASLR off. The alignment keeps the place away from the end of memory, which BIOS and
+/// GRUB overwrite. The log is lost if KASLR puts the kernel there, or firmware clears the memory.
 ///
 /// `bdev_allow_write_mounted=1` lets Kubernetes enlarge mounted file systems with resize2fs. Debian's kernel allows that by
 /// default, the lab's does not.
