@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 
 use super::{CC, Job, image_path, sources};
 use crate::build::BuildContext;
@@ -14,6 +14,8 @@ use crate::build::output::Output;
 use crate::profile::component::{GoBinary, GoSource};
 use crate::profile::{Component, Source};
 use crate::sandbox::Sandbox;
+
+const GO: &str = "/go-toolchain/bin/go";
 
 /// No symbols, and no build id, which would depend on paths.
 const LDFLAGS: &str = "-s -w -buildid=";
@@ -28,13 +30,17 @@ pub(super) fn inputs(context: &BuildContext, component: &Component, source: &GoS
     inputs.add("component.toml", super::described(&Source::Go(source.clone()))?);
     let go = context.lock.go.as_ref().context("the lock has no Go toolchain: run `slipway lock`")?;
     inputs.add("the Go toolchain", format!("{} {}", go.version, go.sum));
-    for (path, text) in module_sources(component)? {
+    for (path, text) in module_sources(component)?.into_iter().filter(|(path, _)| !is_test(path)) {
         inputs.add(path.display().to_string(), text);
     }
     if source.cgo {
         context.add_tools(&mut inputs, CC)?;
     }
     Ok(inputs)
+}
+
+fn is_test(path: &Path) -> bool {
+    path.to_string_lossy().ends_with("_test.go")
 }
 
 /// All files of the module. Component profiles and the go.mod of another version can lie beside go.mod.
@@ -60,11 +66,7 @@ pub(super) fn build(
     job: &Job,
 ) -> Result<Vec<Output>> {
     let sandbox = sandbox(context, component, source, job)?;
-    if let Some(package) = &source.prepare {
-        sandbox
-            .run(&["/go-toolchain/bin/go", "run", "-trimpath", GCFLAGS, package], "/build/src", &job.log)
-            .with_context(|| format!("running {package}"))?;
-    }
+    prepare(&sandbox, source, job)?;
     let mut outputs = Vec::new();
     for (number, binary) in source.binaries.iter().enumerate() {
         let file = format!("binary-{number}");
@@ -78,6 +80,28 @@ pub(super) fn build(
         outputs.push(Output::program(path, sandbox.out_dir().join(file)));
     }
     Ok(outputs)
+}
+
+fn prepare(sandbox: &Sandbox, source: &GoSource, job: &Job) -> Result<()> {
+    let Some(package) = &source.prepare else { return Ok(()) };
+    sandbox
+        .run(&[GO, "run", "-trimpath", GCFLAGS, package], "/build/src", &job.log)
+        .with_context(|| format!("running {package}"))
+}
+
+/// Runs `gofmt`, `go vet` and `go test` on `packages`. They have the flags of the build, and so share its cache.
+pub fn check(context: &BuildContext, component: &Component, packages: &[&str], job: &Job) -> Result<()> {
+    let Source::Go(source) = &component.source else { bail!("{} is not written in Go", component.name) };
+    let sandbox = sandbox(context, component, source, job)?;
+    // It ends with a failure if it prints a difference.
+    sandbox.run(&["/go-toolchain/bin/gofmt", "-d", "."], "/build/src", &job.log).context("running gofmt")?;
+    prepare(&sandbox, source, job)?;
+    let tags = format!("-tags={}", source.tags.join(","));
+    for verb in [&["vet"][..], &["test", "-vet=off"]] {
+        let command = [&[GO], verb, &["-trimpath", "-buildvcs=false", GCFLAGS, &tags], packages].concat();
+        sandbox.run(&command, "/build/src", &job.log).with_context(|| format!("running go {}", verb[0]))?;
+    }
+    Ok(())
 }
 
 fn sandbox(context: &BuildContext, component: &Component, source: &GoSource, job: &Job) -> Result<Sandbox> {
@@ -145,7 +169,7 @@ fn build_cache(context: &BuildContext, job: &Job) -> Result<PathBuf> {
 fn command(source: &GoSource, binary: &GoBinary, to: &str) -> Vec<String> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let mut command: Vec<String> =
-        ["/go-toolchain/bin/go", "build", "-trimpath", "-buildvcs=false", GCFLAGS].map(str::to_owned).into();
+        [GO, "build", "-trimpath", "-buildvcs=false", GCFLAGS].map(str::to_owned).into();
     command.push(format!("-p={processors}"));
     if !source.tags.is_empty() {
         command.push(format!("-tags={}", source.tags.join(",")));
