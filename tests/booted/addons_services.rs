@@ -13,7 +13,8 @@ use e2e::{cli, wait};
 use libtest_mimic::Trial;
 use serde_json::Value;
 
-use crate::ha::{longest_gap, machine_up};
+use crate::ha::machine_up;
+use crate::outage::longest_gap;
 use crate::workloads;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -49,13 +50,11 @@ pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
         Trial::test(format!("addons::{name}"), move || workloads::on_cluster(test))
     };
-    // For `cargo xtask test --full`.
-    let slow = |name, test| trial(name, test).with_ignored_flag(true);
     vec![
         trial("kubectl_top_shows_nodes_and_pods", top),
         trial("a_service_gets_an_address_that_answers_from_outside", load_balancer),
-        slow("an_autoscaler_follows_the_load", autoscaler),
-        slow("an_address_and_metrics_survive_the_loss_of_a_worker", lost_worker),
+        trial("an_autoscaler_follows_the_load", autoscaler),
+        trial("an_address_and_metrics_survive_the_loss_of_a_worker", lost_worker),
     ]
 }
 

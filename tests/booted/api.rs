@@ -22,7 +22,9 @@ const WORKER: &str = "w2";
 const WORKER_ADDRESS: &str = "10.77.0.14/24";
 
 pub fn trials() -> Vec<Trial> {
-    let trial = |name: &str, test: fn(&Shared) -> Result<()>| Trial::test(name, move || on_cluster(test));
+    let trial = |name: &str, test: fn(&Shared) -> Result<()>| {
+        Trial::test(format!("api::{name}"), move || on_cluster(test))
+    };
     vec![
         trial("all_machines_are_up_with_all_services", up),
         trial("services_are_listed_with_state_and_usage", services),

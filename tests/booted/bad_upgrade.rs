@@ -1,6 +1,6 @@
 //! Upgrades that go wrong. After three reboots at most, the machine runs the version before again.
 //!
-//! All tests are for `cargo xtask test --full`. The first one with a [`faulty`] version compiles its `init`.
+//! The first test with a [`faulty`] version compiles its `init`.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -74,8 +74,7 @@ pub fn on_qemu() -> Vec<Trial> {
 }
 
 fn trial(name: &str, test: fn() -> Result<()>) -> Trial {
-    Trial::test(format!("bad_upgrade::{name}"), move || test().map_err(|error| format!("{error:#}").into()))
-        .with_ignored_flag(true)
+    crate::shared::alone(&format!("bad_upgrade::{name}"), test)
 }
 
 /// Builds an update with a fault in `init`.

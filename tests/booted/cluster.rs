@@ -55,7 +55,9 @@ pub fn on_cluster(test: fn(&Shared) -> Result<()>) -> Result<(), Failed> {
 }
 
 pub fn trials() -> Vec<Trial> {
-    let trial = |name: &str, test: fn(&Shared) -> Result<()>| Trial::test(name, move || on_cluster(test));
+    let trial = |name: &str, test: fn(&Shared) -> Result<()>| {
+        Trial::test(format!("cluster::{name}"), move || on_cluster(test))
+    };
     vec![
         trial("the_kubelet_registers_its_node_through_the_load_balancer", node_ready),
         trial("a_pod_reaches_a_service_on_another_machine", service_address),
@@ -262,7 +264,7 @@ fn loaded_image(shared: &Shared) -> Result<()> {
         .context("creating an image")?;
     ensure!(status.success(), "creating an image: tar ended with {status}");
     let image = directory.path().join("image.tar");
-    cli::run(["lab", "load", "--lab", cluster.lab(), &image.to_string_lossy()])?;
+    load_within_the_kubelets_limit(cluster, &image.to_string_lossy())?;
     let workers = ["w1", "w2"];
     for worker in workers {
         let node = format!(r#"--overrides={{"spec":{{"nodeName":"{worker}"}}}}"#);
@@ -277,6 +279,29 @@ fn loaded_image(shared: &Shared) -> Result<()> {
         })?;
     }
     cluster.kubectl(&["delete", "pod", "w1", "w2"]).map(drop)
+}
+
+/// A pod that pulls more images than the kubelet allows at once starts only by luck, so the outcome of one load proves little.
+fn load_within_the_kubelets_limit(cluster: &Cluster, image: &str) -> Result<()> {
+    let raw = |path: &str| cluster.kubectl(&["get", "--raw", path]);
+    let settings: Value = serde_json::from_str(&raw("/api/v1/nodes/w1/proxy/configz")?)?;
+    let burst = settings["kubeletconfig"]["registryBurst"].as_u64().context("the kubelet names no limit")?;
+    let sets = "/apis/apps/v1/namespaces/kube-system/daemonsets";
+    let before: Value = serde_json::from_str(&raw(sets)?)?;
+    let since = before["metadata"]["resourceVersion"].as_str().context("the list has no version")?;
+    cli::run(["lab", "load", "--lab", cluster.lab(), image])?;
+    let events = raw(&format!("{sets}?watch=true&timeoutSeconds=2&resourceVersion={since}"))?;
+    let events = events.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
+    let volumes =
+        |event: &Value| event["object"]["spec"]["template"]["spec"]["volumes"].as_array().map(Vec::len);
+    let pulls: Vec<usize> =
+        events.iter().filter(|event| event["type"] == "ADDED").filter_map(volumes).collect();
+    ensure!(pulls.iter().sum::<usize>() as u64 > burst, "the image has too few names: {pulls:?}");
+    ensure!(
+        pulls.iter().all(|count| *count as u64 <= burst),
+        "the kubelet allows {burst} pulls, not {pulls:?}"
+    );
+    Ok(())
 }
 
 fn secret_at_rest(shared: &Shared) -> Result<()> {

@@ -15,7 +15,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const LAST: (&str, usize) = ("w2", 4);
 
 pub fn trials() -> Vec<Trial> {
-    vec![Trial::test("the_dashboard_follows_a_cluster_and_restores_the_terminal", || on_cluster(test))]
+    vec![Trial::test("dashboard::the_dashboard_follows_a_cluster_and_restores_the_terminal", || {
+        on_cluster(test)
+    })]
 }
 
 /// The lines in the box with this title.

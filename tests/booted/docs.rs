@@ -24,7 +24,6 @@ struct Session {
     /// Makes what the pages take for granted.
     before: &'static str,
     pages: &'static [&'static str],
-    is_slow: bool,
 }
 
 const SESSIONS: [Session; 5] = [
@@ -35,7 +34,6 @@ const SESSIONS: [Session; 5] = [
             git -C "$SOURCES" -c user.name=test -c user.email=test@localhost commit --quiet --message test
             PATH=$CARGO_INSTALL_ROOT/bin:${PATH#*:}"#,
         pages: &["README.md", "docs/install.md"],
-        is_slow: false,
     },
     Session {
         name: "a_cluster_is_operated",
@@ -51,20 +49,13 @@ const SESSIONS: [Session; 5] = [
             "docs/disks.md",
             "docs/faults.md",
         ],
-        is_slow: false,
     },
     Session {
         name: "first_clusters_are_made",
         before: "",
         pages: &["docs/first-cluster.md", "docs/virtual-machines.md"],
-        is_slow: true,
     },
-    Session {
-        name: "media_boot",
-        before: "",
-        pages: &["docs/boot-media.md", "docs/network-boot.md"],
-        is_slow: true,
-    },
+    Session { name: "media_boot", before: "", pages: &["docs/boot-media.md", "docs/network-boot.md"] },
     Session {
         name: "a_cluster_is_upgraded",
         before: r#"slipway build single --artifact disk --component kernel-um --component kubectl
@@ -73,14 +64,12 @@ const SESSIONS: [Session; 5] = [
             slipway cluster new single.toml --output my-cluster
             slipway lab up --cluster my-cluster --boot disk --driver uml"#,
         pages: &["docs/upgrades.md"],
-        is_slow: true,
     },
 ];
 
 pub fn trials() -> Vec<Trial> {
-    let trial = |session: &'static Session| {
-        shared::alone(&format!("docs::{}", session.name), || run(session)).with_ignored_flag(session.is_slow)
-    };
+    let trial =
+        |session: &'static Session| shared::alone(&format!("docs::{}", session.name), || run(session));
     let covered = Trial::test("docs::all_commands_have_a_test", || {
         covered().map_err(|error| format!("{error:#}").into())
     });

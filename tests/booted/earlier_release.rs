@@ -16,7 +16,11 @@ use serde_json::{Value, json};
 use crate::shared;
 use crate::upgrade::{add_broken_service, copy_checkout, text};
 
-const RELEASE: &str = "35c7354";
+/// The commit of each release, and its description of a cluster on one machine.
+const RELEASES: [(&str, &str); 2] =
+    [(FIRST, "builder/src/cluster/single.toml"), ("45bfc02e", "profiles/examples/single.toml")];
+/// Its machines refuse settings that they do not know.
+const FIRST: &str = "35c7354";
 const TIMEOUT: Duration = Duration::from_secs(900);
 const DATA: &str = r#"
 apiVersion: v1
@@ -33,15 +37,15 @@ spec:
     metadata: { labels: { app: kept } }
     spec: { containers: [{ name: kept, image: "slipway.local/http-echo:1", imagePullPolicy: Never }] }
 "#;
-/// A setting that the release does not know.
+/// A setting that the first release does not know.
 const SETTING: &str = "\n[kubernetes]\npod-security = \"privileged\"\n";
 
-/// For `cargo xtask test --full`.
-pub fn trial() -> Trial {
-    Trial::test("a_machine_of_an_earlier_release_upgrades_and_returns", || {
-        test().map_err(|error| format!("{error:#}").into())
-    })
-    .with_ignored_flag(true)
+pub fn trials() -> Vec<Trial> {
+    let trial = |(commit, description)| {
+        let name = format!("earlier_release::a_machine_of_{commit}_upgrades_and_returns");
+        shared::alone(&name, move || test(commit, description))
+    };
+    RELEASES.map(trial).into()
 }
 
 /// The sources and the `slipway` program of the release.
@@ -51,13 +55,13 @@ struct Release {
 }
 
 impl Release {
-    fn build() -> Result<Self> {
-        let root = cli::root().join("target/releases").join(RELEASE);
+    fn build(commit: &str) -> Result<Self> {
+        let root = cli::root().join("target/releases").join(commit);
         if !root.exists() {
             let partial = root.with_extension("partial");
             let script = "rm -rf \"$1\" && mkdir -p \"$1\" && git archive \"$0\" | tar -x -C \"$1\" && mv \"$1\" \"$2\"";
             let mut extract = Command::new("bash");
-            extract.args(["-o", "pipefail", "-c", script, RELEASE]).args([&partial, &root]);
+            extract.args(["-o", "pipefail", "-c", script, commit]).args([&partial, &root]);
             run(extract.current_dir(cli::root())).context("extracting the release from git's history")?;
         }
         let mut build = Command::new("cargo");
@@ -105,18 +109,19 @@ fn refused(arguments: &[&str], reason: &str) -> Result<()> {
     Ok(())
 }
 
-fn test() -> Result<()> {
-    shared::stop();
-    let release = Release::build()?;
+fn test(commit: &str, description: &str) -> Result<()> {
+    let release = Release::build(commit)?;
     let work = tempfile::tempdir().context("creating a directory for images")?;
     let path = |name: &str| text(&work.path().join(name));
     let images = path("images");
-    release.slipway(&["build", "--dev", "single", "--artifact", "disk", "--out", &images])?;
+    // Later releases share compiled crates with today's images.
+    let options: &[&str] = if commit == FIRST { &["--dev"] } else { &[] };
+    release.slipway(&[&["build", "single", "--artifact", "disk", "--out", &images], options].concat())?;
     cli::run(["build", "--component", "kernel-um", "--component", "kubectl", "--out", &images])?;
     let build = ["build", "single", "--artifact", "update", "--out"];
     cli::run([&build[..], &[&path("today")]].concat())?;
 
-    let description = fs::read_to_string(release.root.join("builder/src/cluster/single.toml"));
+    let description = fs::read_to_string(release.root.join(description));
     let description = description.context("reading the description of a cluster")?;
     let options = ["--driver", "uml", "--boot", "disk", "--images", &images, "--timeout", "900"];
     let cluster = Cluster::boot_made(&description, &options, |description, files| {
@@ -137,14 +142,19 @@ fn test() -> Result<()> {
         || wait::until("the machine uses its config", TIMEOUT, || cli::run(["cluster", "apply", &files]));
 
     describe(&format!("{description}{SETTING}"))?;
-    refused(&["cluster", "apply", &files], "does not know `kubernetes`: upgrade the machine")?;
+    if commit == FIRST {
+        refused(&["cluster", "apply", &files], "does not know `kubernetes`: upgrade the machine")?;
+    } else {
+        apply()?;
+    }
     cli::run([&["upgrade", &today], &of_machine[..]].concat())?;
     ensure!(data(&cluster)? == before, "the upgrade has changed {before}");
     apply()?;
-    refused(
-        &rollback,
-        "cannot read this machine's config, which has settings of later versions: cluster.kubernetes",
-    )?;
+    if commit == FIRST {
+        let reason =
+            "cannot read this machine's config, which has settings of later versions: cluster.kubernetes";
+        refused(&rollback, reason)?;
+    }
 
     describe(&description)?;
     apply()?;

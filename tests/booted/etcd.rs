@@ -15,8 +15,8 @@ use libtest_mimic::{Failed, Trial};
 use serde_json::Value;
 
 use crate::cluster::TIMEOUT;
-use crate::ha::Gaps;
 use crate::life::{self, change};
+use crate::outage::Gaps;
 use crate::shared;
 
 const MEMBERS: [&str; 3] = ["etcd1", "etcd2", "etcd3"];
@@ -72,24 +72,19 @@ fn on_cluster(test: fn(&EtcdCluster) -> Result<()>) -> Result<(), Failed> {
 
 pub fn trials() -> Vec<Trial> {
     vec![
-        Trial::test("a_wiped_etcd_member_rejoins_with_the_data_of_the_others", || {
+        Trial::test("etcd::a_wiped_etcd_member_rejoins_with_the_data_of_the_others", || {
             on_cluster(|shared| wiped_member(&shared.cluster))
         }),
-        // The others are for `cargo xtask test --full`.
-        Trial::test("a_full_etcd_is_repaired_with_the_steps_of_slipway_status", || {
+        Trial::test("etcd::a_full_etcd_is_repaired_with_the_steps_of_slipway_status", || {
             on_cluster(|shared| full(&shared.cluster))
-        })
-        .with_ignored_flag(true),
-        Trial::test("etcd_members_leave_and_join_while_a_client_reads_and_writes", || {
+        }),
+        Trial::test("etcd::etcd_members_leave_and_join_while_a_client_reads_and_writes", || {
             on_cluster(|shared| changed_members(&shared.cluster))
-        })
-        .with_ignored_flag(true),
-        Trial::test("the_leaders_snapshots_are_copied_to_the_store", || on_cluster(copied_snapshot))
-            .with_ignored_flag(true),
-        Trial::test("a_snapshot_restores_an_etcd_cluster_without_a_quorum", || {
+        }),
+        Trial::test("etcd::the_leaders_snapshots_are_copied_to_the_store", || on_cluster(copied_snapshot)),
+        Trial::test("etcd::a_snapshot_restores_an_etcd_cluster_without_a_quorum", || {
             on_cluster(|shared| restored_snapshot(&shared.cluster))
-        })
-        .with_ignored_flag(true),
+        }),
     ]
 }
 

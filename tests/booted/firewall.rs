@@ -36,7 +36,9 @@ const SERVICE: &str = r#"{
 }"#;
 
 pub fn trials() -> Vec<Trial> {
-    let trial = |name: &str, test: fn(&Shared) -> Result<()>| Trial::test(name, move || on_cluster(test));
+    let trial = |name: &str, test: fn(&Shared) -> Result<()>| {
+        Trial::test(format!("firewall::{name}"), move || on_cluster(test))
+    };
     vec![
         trial("the_firewall_lets_pods_reach_their_node", own_kubelet),
         trial("the_firewall_opens_only_documented_ports", scan),

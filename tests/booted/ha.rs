@@ -3,8 +3,6 @@
 //! The tests have their own cluster, share it and run in order.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -15,6 +13,8 @@ use e2e::cluster::Cluster;
 use e2e::{cli, wait};
 use libtest_mimic::{Failed, Trial};
 
+use crate::etcd::members_ready;
+use crate::outage::{self, Gaps};
 use crate::{life, rollouts, shared};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -22,16 +22,7 @@ const NODES: [&str; 5] = ["cp1", "cp2", "cp3", "w1", "w2"];
 const BALANCERS: [&str; 2] = ["lb1", "lb2"];
 /// Its end, which the examples have in common.
 const VIRTUAL_ADDRESS: &str = ".0.100/32";
-const CONFIG_MAP: &str = "/api/v1/namespaces/default/configmaps/gaps";
 
-/// Pause between two requests of a client.
-const INTERVAL: Duration = Duration::from_millis(100);
-/// A request without an answer in this time has failed.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long clients continue after a failure.
-const OBSERVED: Duration = Duration::from_secs(20);
-/// Requests may fail for this long. An API server without the local proxy loses etcd for 10 s.
-pub const GAP_MAX: Duration = Duration::from_secs(9);
 /// Two load balancers may have the virtual address until one hears the other's advertisement. These are sent every
 /// 0.8 s; the rest is for a slow host.
 const OVERLAP_MAX: Duration = Duration::from_millis(1500);
@@ -63,26 +54,24 @@ pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
         Trial::test(format!("ha::{name}"), move || on_cluster(test))
     };
-    // For `cargo xtask test --full`: the gaps depend on the speed of the host.
-    let slow = |name, test| trial(name, test).with_ignored_flag(true);
     vec![
         trial("nodes_are_ready_through_the_virtual_address", nodes_ready),
         trial("a_restart_of_haproxy_refuses_and_cuts_no_connection", haproxy_restarts),
         trial("keepalived_does_not_hear_itself", keepalived_is_quiet),
         trial("keepalived_listens_when_it_is_ready", keepalived_listens),
-        slow("a_killed_keepalived_leaves_no_second_owner_of_the_address", keepalived_killed),
-        slow("the_virtual_address_leaves_a_load_balancer_without_power", balancer_without_power),
-        slow("only_one_load_balancer_has_the_address_after_its_cable_was_out", cable_out),
-        slow("reads_and_writes_go_on_when_an_etcd_member_loses_power", member_without_power),
-        slow("reads_and_writes_go_on_during_planned_reboots", planned_reboots),
-        slow("changes_wait_for_a_lost_etcd_member", rollouts::lost_member),
-        slow("reads_and_writes_go_on_while_all_machines_change", rollouts::all_machines),
-        slow(
+        trial("a_killed_keepalived_leaves_no_second_owner_of_the_address", keepalived_killed),
+        trial("the_virtual_address_leaves_a_load_balancer_without_power", balancer_without_power),
+        trial("only_one_load_balancer_has_the_address_after_its_cable_was_out", cable_out),
+        trial("reads_and_writes_go_on_when_an_etcd_member_loses_power", member_without_power),
+        trial("reads_and_writes_go_on_during_planned_reboots", planned_reboots),
+        trial("changes_wait_for_a_lost_etcd_member", rollouts::lost_member),
+        trial("reads_and_writes_go_on_while_all_machines_change", rollouts::all_machines),
+        trial(
             "load_balancers_and_control_planes_leave_and_join_while_clients_read_and_write",
             changed_machines,
         ),
-        slow("controllers_continue_on_another_control_plane", controllers_fail_over),
-        slow("pods_of_a_lost_worker_run_on_another_one", lost_worker),
+        trial("controllers_continue_on_another_control_plane", controllers_fail_over),
+        trial("pods_of_a_lost_worker_run_on_another_one", lost_worker),
     ]
 }
 
@@ -156,33 +145,55 @@ fn keepalived_is_quiet(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// If "ready" came with the start of the process, it would be before keepalived's own lines.
 fn keepalived_listens(cluster: &Cluster) -> Result<()> {
     let (owner, client) = (owner(cluster)?, Client::admin(&cluster.files()));
-    let lines = client.lines(owner, &["logs", "keepalived", "--grep", "listens to its peers"])?;
-    ensure!(!lines.is_empty(), "{owner} has not found keepalived's socket");
+    let backup = BALANCERS.into_iter().find(|other| *other != owner).context("one is left")?;
+    let lines = |service, text| client.lines(backup, &["logs", service, "--grep", text]);
+    let mut leads = Vec::new();
+    for _ in 0..3 {
+        let starts = lines("init", "service keepalived: ready")?.len();
+        client.reply(backup, &["services", "restart", "keepalived"])?;
+        let time = |service, text| {
+            wait::until(&format!("{service} logs {text:?}"), TIMEOUT, || {
+                lines(service, text)?
+                    .get(starts)
+                    .and_then(|line| line["at_ms"].as_i64())
+                    .context("it does not")
+            })
+        };
+        time("keepalived", "listens to its peers")?;
+        leads.push(
+            time("init", "service keepalived: ready")? - time("keepalived", "Starting VRRP child process")?,
+        );
+    }
+    // The median, because logd dates a line when it reads it.
+    leads.sort_unstable();
+    ensure!(leads[1] >= 0, "keepalived was ready these milliseconds after it started VRRP: {leads:?}");
     Ok(())
 }
 
 fn keepalived_killed(cluster: &Cluster) -> Result<()> {
-    let killed = owner(cluster)?;
-    let gaps = Gaps::during(cluster, || {
-        let client = Client::admin(&cluster.files());
-        client.reply(killed, &["services", "signal", "keepalived", "kill"]).map(drop)
+    let client = Client::admin(&cluster.files());
+    outage::check_repeatable("keepalived was killed", || {
+        let killed = owner(cluster)?;
+        let kill = ["services", "signal", "keepalived", "kill"];
+        Gaps::during(cluster, || client.reply(killed, &kill).map(drop))
     })?;
-    gaps.check("keepalived was killed")?;
     owner(cluster).map(drop)
 }
 
 fn balancer_without_power(cluster: &Cluster) -> Result<()> {
-    let lost = owner(cluster)?;
-    let gaps = Gaps::during(cluster, || cluster.power("kill", lost))?;
-    let next = owner(cluster)?;
-    ensure!(next != lost, "{lost} has no power");
-    gaps.check("a load balancer lost its power")?;
-    cluster.power("start", lost)?;
-    machine_up(cluster, lost)?;
-    ensure!(owner(cluster)? == next, "the address moved back");
-    Ok(())
+    outage::check_repeatable("a load balancer lost its power", || {
+        let lost = owner(cluster)?;
+        let gaps = Gaps::during(cluster, || cluster.power("kill", lost))?;
+        let next = owner(cluster)?;
+        ensure!(next != lost, "{lost} has no power");
+        cluster.power("start", lost)?;
+        machine_up(cluster, lost)?;
+        ensure!(owner(cluster)? == next, "the address moved back");
+        Ok(gaps)
+    })
 }
 
 fn cable_out(cluster: &Cluster) -> Result<()> {
@@ -221,22 +232,34 @@ fn member_without_power(cluster: &Cluster) -> Result<()> {
     for control_plane in ["cp1", "cp2", "cp3"] {
         Client::admin(&cluster.files()).reply(control_plane, &["services", "reload", "etcd-proxy"])?;
     }
-    for member in ["etcd1", "etcd2"] {
-        let gaps = Gaps::during(cluster, || cluster.power("kill", member))?;
-        cluster.power("start", member)?;
-        machine_up(cluster, member)?;
-        gaps.check(&format!("{member} lost its power"))?;
+    for (is_leader, event) in
+        [(false, "a follower of etcd lost its power"), (true, "etcd's leader lost its power")]
+    {
+        outage::check_repeatable(event, || {
+            let lost = etcd_member(cluster, is_leader)?;
+            let gaps = Gaps::during(cluster, || cluster.power("kill", &lost))?;
+            cluster.power("start", &lost)?;
+            machine_up(cluster, &lost)?;
+            members_ready(&Client::admin(&cluster.files()), &["etcd1", "etcd2", "etcd3"])?;
+            Ok(gaps)
+        })?;
     }
     Ok(())
 }
 
-fn planned_reboots(cluster: &Cluster) -> Result<()> {
+/// The machine of etcd's leader, or of a follower.
+fn etcd_member(cluster: &Cluster, is_leader: bool) -> Result<String> {
     let members = Client::admin(&cluster.files()).results(&["etcd", "status"])?;
-    let leader = members.iter().find(|member| member["reply"]["member"]["is_leader"] == true);
-    let leader = leader.and_then(|member| member["machine"].as_str()).context("etcd has no leader")?;
+    let found = members.iter().find(|member| member["reply"]["member"]["is_leader"] == is_leader);
+    let machine = found.and_then(|member| member["machine"].as_str());
+    machine.map(str::to_owned).with_context(|| format!("etcd's members are {members:?}"))
+}
+
+fn planned_reboots(cluster: &Cluster) -> Result<()> {
+    let leader = etcd_member(cluster, true)?;
     for (machine, role) in [
         (owner(cluster)?, "the load balancer with the virtual address"),
-        (leader, "etcd's leader"),
+        (&leader, "etcd's leader"),
         ("cp1", "a control plane"),
     ] {
         let gaps = Gaps::during(cluster, || cluster.power("reboot", machine))?;
@@ -336,103 +359,5 @@ impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
-    }
-}
-
-/// The longest times without a successful request.
-#[derive(Debug)]
-pub struct Gaps {
-    reads: Duration,
-    writes: Duration,
-}
-
-impl Gaps {
-    pub fn during(cluster: &Cluster, fail: impl FnOnce() -> Result<()>) -> Result<Self> {
-        let proxy = Proxy::start(cluster)?;
-        wait::until("the ConfigMap exists", TIMEOUT, || {
-            let body = r#"{"metadata":{"name":"gaps"}}"#;
-            let _ = proxy.request("POST", "/api/v1/namespaces/default/configmaps", body);
-            proxy.request("GET", CONFIG_MAP, "")
-        })?;
-        let done = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            let reads = scope.spawn(|| longest_gap(&done, |_| proxy.request("GET", CONFIG_MAP, "")));
-            let writes = scope.spawn(|| {
-                longest_gap(&done, |n| {
-                    proxy.request("PATCH", CONFIG_MAP, &format!(r#"{{"data":{{"n":"{n}"}}}}"#))
-                })
-            });
-            std::thread::sleep(Duration::from_secs(2));
-            let failed = fail();
-            std::thread::sleep(OBSERVED);
-            done.store(true, Ordering::Relaxed);
-            let [reads, writes] = [reads, writes].map(|client| client.join().unwrap_or(Duration::MAX));
-            failed.map(|()| Self { reads, writes })
-        })
-    }
-
-    pub fn check(&self, event: &str) -> Result<()> {
-        let [reads, writes] = [self.reads, self.writes].map(|gap| gap.as_secs_f64());
-        println!("{event}: no reads for {reads:.1} s, no writes for {writes:.1} s");
-        ensure!(self.reads.max(self.writes) < GAP_MAX, "{event}: {self:?}");
-        Ok(())
-    }
-}
-
-pub fn longest_gap(done: &AtomicBool, request: impl Fn(u32) -> Result<()>) -> Duration {
-    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
-    for n in 0.. {
-        if request(n).is_ok() {
-            longest = longest.max(last.elapsed());
-            last = Instant::now();
-        }
-        if done.load(Ordering::Relaxed) {
-            break;
-        }
-        std::thread::sleep(INTERVAL);
-    }
-    longest.max(last.elapsed())
-}
-
-/// `kubectl proxy`, which adds the admin's certificate to requests.
-pub struct Proxy {
-    _process: Process,
-    port: u16,
-}
-
-impl Proxy {
-    pub fn start(cluster: &Cluster) -> Result<Self> {
-        let mut process = cli::command(["lab", "kubectl", cluster.lab(), "--", "proxy", "--port=0"])?
-            // A request that times out then closes its connection, so the next one uses another.
-            .env("DISABLE_HTTP2", "1")
-            .stdout(Stdio::piped())
-            // It reports every request that fails.
-            .stderr(Stdio::null())
-            .spawn()
-            .map(Process)
-            .context("starting kubectl proxy")?;
-        let mut line = String::new();
-        let stdout = process.0.stdout.take().context("reading the output of kubectl proxy")?;
-        BufReader::new(stdout).read_line(&mut line).context("reading the output of kubectl proxy")?;
-        let port = line.trim().rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-        Ok(Self { port: port.with_context(|| format!("kubectl proxy printed {line:?}"))?, _process: process })
-    }
-
-    pub fn request(&self, method: &str, path: &str, body: &str) -> Result<()> {
-        let mut stream =
-            TcpStream::connect(("127.0.0.1", self.port)).context("connecting to kubectl proxy")?;
-        stream.set_read_timeout(Some(REQUEST_TIMEOUT)).context("setting a timeout")?;
-        let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
-        let length = body.len();
-        write!(
-            stream,
-            "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: {kind}\r\n\
-             Content-Length: {length}\r\n\r\n{body}"
-        )
-        .context("writing a request")?;
-        let mut status = [0; 12];
-        stream.read_exact(&mut status).context("reading an answer")?;
-        ensure!(status.starts_with(b"HTTP/1.1 2"), "the status is {}", String::from_utf8_lossy(&status));
-        Ok(())
     }
 }

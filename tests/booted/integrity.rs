@@ -12,17 +12,17 @@ pub fn trials() -> Vec<Trial> {
     vec![
         trial("a_machine_refuses_a_changed_config_and_starts_no_cluster_service", changed_config),
         trial("a_machine_keeps_its_config_when_an_older_one_is_offered", older_config),
-        changed_image(),
+        trial("a_machine_detects_a_changed_byte_in_its_image", changed_byte),
         trial("a_machine_does_not_write_to_a_foreign_disk", foreign_disk),
     ]
 }
 
-pub fn changed_image() -> Trial {
-    trial("a_machine_detects_a_changed_byte_in_its_image", changed_byte)
+pub fn on_qemu() -> Trial {
+    trial("debians_kernel_detects_a_changed_byte_in_the_image", changed_byte)
 }
 
 fn trial(name: &str, test: fn() -> Result<()>) -> Trial {
-    Trial::test(name, move || test().map_err(|error| format!("{error:#}").into()))
+    crate::shared::alone(&format!("integrity::{name}"), test)
 }
 
 fn changed_config() -> Result<()> {

@@ -18,7 +18,7 @@ const CONTAINERD: [&str; 3] =
 const HEAD: &str = "# Generated: SLIPWAY_WRITE=1 cargo xtask test --no-check known_settings\n";
 
 pub fn trial() -> Trial {
-    shared::alone("the_known_settings_are_those_of_the_programs", compare)
+    shared::alone("known_settings::the_known_settings_are_those_of_the_programs", compare)
 }
 
 fn compare() -> Result<()> {

@@ -25,20 +25,19 @@ const DEMO: &str = include_str!("../../profiles/examples/demo.toml");
 const SESSION: Duration = Duration::from_secs(660);
 
 pub fn trials() -> Vec<Trial> {
-    let trial = |name: &str, test: fn(&Cluster) -> Result<()>| Trial::test(name, move || on_cluster(test));
+    let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
+        Trial::test(format!("life::{name}"), move || on_cluster(test))
+    };
     vec![
         trial(
             "own_objects_are_there_at_the_first_boot_and_follow_their_file",
             own_objects::follow_their_file,
         ),
         trial("workers_are_removed_added_and_labelled_while_a_client_stays_connected", changed_workers),
-        // For `cargo xtask test --full`: a rotation takes three minutes, and that of the CAs a quarter of an hour.
-        trial("renewed_machines_have_new_configs_and_certificates", renewed).with_ignored_flag(true),
-        trial("secrets_get_another_key_while_a_client_stays_connected", rotated_encryption)
-            .with_ignored_flag(true),
-        trial("tokens_of_service_accounts_are_valid_until_their_key_is_dropped", rotated_service_accounts)
-            .with_ignored_flag(true),
-        trial("all_cas_are_replaced_while_a_client_reads", rotated_cas).with_ignored_flag(true),
+        trial("renewed_machines_have_new_configs_and_certificates", renewed),
+        trial("secrets_get_another_key_while_a_client_stays_connected", rotated_encryption),
+        trial("tokens_of_service_accounts_are_valid_until_their_key_is_dropped", rotated_service_accounts),
+        trial("all_cas_are_replaced_while_a_client_reads", rotated_cas),
     ]
 }
 

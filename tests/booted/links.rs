@@ -31,8 +31,7 @@ pub fn trials() -> Vec<Trial> {
     let bonds = [("an_active_backup_bond", "active-backup"), ("an_lacp_bond", "802.3ad")].map(trial);
     bonds
         .into_iter()
-        .chain([shared::alone("links::a_bond_goes_and_comes_and_a_power_cut_ends_a_trial", changed)
-            .with_ignored_flag(true)])
+        .chain([shared::alone("links::a_bond_goes_and_comes_and_a_power_cut_ends_a_trial", changed)])
         .collect()
 }
 

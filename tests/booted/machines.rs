@@ -47,13 +47,6 @@ const TESTS: [(&str, Test); 8] = [
     ("a_medium_starts_a_new_disk_image_rather_than_using_a_blank_disk", new_disk_image),
 ];
 
-/// Tests of every run. Emulation without KVM takes minutes per boot, so all others are for `cargo xtask test --full`.
-const QUICK: [&str; 3] = [
-    "a_disk_image_boots_by_bios",
-    "a_disk_image_boots_from_nvme_with_an_intel_network_card",
-    "a_used_disk_is_cleared_installed_to_and_reset",
-];
-
 pub fn trials() -> Vec<Trial> {
     let paths = PATHS.map(|(name, options, root)| trial(name, move || boots(options, root)));
     let others = TESTS.map(|(name, test)| trial(name, test));
@@ -62,13 +55,11 @@ pub fn trials() -> Vec<Trial> {
 
 /// For User-mode Linux.
 pub fn without_firmware() -> Trial {
-    let name = "a_disk_image_boots_under_user_mode_linux_at_each_start";
-    Trial::test(name, || disk_without_firmware().map_err(|error| format!("{error:#}").into()))
+    trial("a_disk_image_boots_under_user_mode_linux_at_each_start", disk_without_firmware)
 }
 
 fn trial(name: &str, test: impl FnOnce() -> Result<()> + Send + 'static) -> Trial {
-    Trial::test(name, move || test().map_err(|error| format!("{error:#}").into()))
-        .with_ignored_flag(!QUICK.contains(&name))
+    crate::shared::alone(&format!("machines::{name}"), test)
 }
 
 fn boots(options: &[&str], root: &str) -> Result<()> {

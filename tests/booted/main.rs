@@ -1,4 +1,4 @@
-//! Tests on booted machines. `cargo xtask test` builds the images and runs them; `cargo test` ignores them.
+//! Tests on booted machines. `cargo xtask test` builds the images and runs them by `suites.toml`; `cargo test` ignores them.
 
 mod addons_services;
 mod api;
@@ -19,9 +19,11 @@ mod links;
 mod machines;
 mod network_boot;
 mod other_host;
+mod outage;
 mod own_objects;
 mod policies;
 mod postgres;
+mod release;
 mod rolling_upgrade;
 mod rollouts;
 mod shared;
@@ -49,13 +51,14 @@ fn main() -> ExitCode {
     let mut trials: Vec<Trial> = if cli::driver() == "qemu" {
         // Emulation is slow, so QEMU runs only tests that depend on its kernel.
         [
-            vec![integrity::changed_image()],
+            vec![integrity::on_qemu()],
             bad_upgrade::on_qemu(),
             single::trials(),
             machines::trials(),
             network_boot::trials(),
             firmware::trials(),
             system::on_qemu(),
+            release::trials(),
         ]
         .into_iter()
         .flatten()
@@ -88,7 +91,8 @@ fn main() -> ExitCode {
             company::trials(),
             docs::trials(),
             other_host::trials(),
-            vec![three::trial(), stacked::trial(), earlier_release::trial()],
+            vec![three::trial(), stacked::trial()],
+            earlier_release::trials(),
         ]
         .into_iter()
         .flatten()

@@ -12,7 +12,7 @@ use e2e::wait;
 use libtest_mimic::Trial;
 use serde_json::Value;
 
-const LAB: &str = "e2e-network-boot";
+pub const LAB: &str = "e2e-network-boot";
 const MAC: &str = "52:54:00:4d:00:10";
 /// A public key that the lab does not approve, since no console shows its code.
 const KEY: &str = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
@@ -28,17 +28,17 @@ const PATHS: [(&str, &[&str], &str); 3] = [
     ("a_machine_boots_by_uefi_http_boot_and_enrols", &["--boot", "http"], "UEFI HTTP boot"),
 ];
 
-/// Emulation without KVM takes minutes per boot, so these tests are for `cargo xtask test --full`.
 pub fn trials() -> Vec<Trial> {
     let trial = |(name, options, firmware): (&str, &'static [&'static str], &'static str)| {
-        let test = move || boots(options, firmware).map_err(|error| format!("{error:#}").into());
-        Trial::test(name, test).with_ignored_flag(true)
+        crate::shared::alone(&format!("network_boot::{name}"), move || {
+            boots(Setup::new(LAB)?, options, firmware)
+        })
     };
     PATHS.map(trial).into()
 }
 
-fn boots(options: &[&str], firmware: &str) -> Result<()> {
-    let setup = Setup::new(LAB)?;
+/// `setup` is that of [`LAB`].
+pub fn boots(setup: Setup, options: &[&str], firmware: &str) -> Result<()> {
     // A BIOS would start the disk, because it has a partition table.
     let is_used = !options.contains(&"bios");
     let disk = if is_used { setup.used_disk("disk.img")? } else { setup.blank_disk("disk.img")? };

@@ -18,15 +18,16 @@ use crate::shared;
 const SHORT: Duration = Duration::from_secs(30);
 
 pub fn trials() -> Vec<Trial> {
-    let trial = |name: &str, test: fn(&Shared) -> Result<()>| Trial::test(name, move || on_cluster(test));
+    let trial = |name: &str, test: fn(&Shared) -> Result<()>| {
+        Trial::test(format!("policies::{name}"), move || on_cluster(test))
+    };
     vec![
         trial("a_policy_allows_only_the_pods_that_it_names", |shared| ingress(&shared.cluster)),
         trial("a_policy_applies_from_the_first_packet_of_a_pod_also_after_a_power_cut", first_packet),
-        // Compiles another project.
-        Trial::test("a_cluster_without_flannel_and_kube_proxy_gets_ready_with_kube_router", || {
-            other_plugin().map_err(|error| format!("{error:#}").into())
-        })
-        .with_ignored_flag(true),
+        shared::alone(
+            "policies::a_cluster_without_flannel_and_kube_proxy_gets_ready_with_kube_router",
+            other_plugin,
+        ),
     ]
 }
 
@@ -103,7 +104,6 @@ fn other_plugin() -> Result<()> {
     let demo = include_str!("../../profiles/examples/demo.toml");
     let none = "[kubernetes]\nnetwork-plugin = \"none\"\nkube-proxy = false";
     // The host has memory for one cluster.
-    shared::stop();
     let cluster = Cluster::boot(&(demo.replacen("[kubernetes]", none, 1) + SECOND_WORKER))?;
     let directory = tempfile::tempdir().context("creating a directory for the image")?;
     cli::run(["lab", "load", "--lab", cluster.lab(), &kube_router_image(directory.path())?])?;

@@ -12,7 +12,7 @@ use e2e::cluster::Cluster;
 use e2e::{cli, wait};
 use libtest_mimic::Trial;
 
-use crate::ha::{GAP_MAX, Gaps, Proxy, longest_gap};
+use crate::outage::{Gaps, Proxy, longest_gap};
 use crate::upgrade::{add_broken_service, change_profile, copy_checkout};
 use crate::{postgres, shared};
 
@@ -66,9 +66,7 @@ struct Scene {
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Scene) -> Result<()>| {
-        // For `cargo xtask test --full`.
         Trial::test(format!("rolling_upgrade::{name}"), move || shared::run(module_path!(), boot, test))
-            .with_ignored_flag(true)
     };
     vec![
         trial("an_interrupted_upgrade_is_completed_while_clients_read_and_write", upgraded),
@@ -141,8 +139,9 @@ fn upgraded(Scene { cluster, directory, current }: &Scene) -> Result<()> {
         (gaps, pods.join().unwrap_or(Duration::MAX))
     });
     println!("the pods did not answer for {:.1} s", pods.as_secs_f64());
-    gaps?.check("the cluster was upgraded")?;
-    ensure!(pods < GAP_MAX, "the pods did not answer for {pods:?}");
+    let gaps = gaps?;
+    gaps.check("the cluster was upgraded")?;
+    ensure!(pods < gaps.limit(), "the pods did not answer for {pods:?}");
     wait::until("the database is back", TIMEOUT, || postgres::has_its_row(cluster))?;
     let again = cli::run(&arguments)?;
     ensure!(again.is_empty(), "a second upgrade prints {again}");

@@ -8,8 +8,9 @@ use e2e::cli;
 use e2e::cluster::Cluster;
 use serde_json::Value;
 
-use crate::ha::{Gaps, machine_up};
+use crate::ha::machine_up;
 use crate::life::{change, describe};
+use crate::outage::Gaps;
 
 /// How often etcd has started on the members that are left.
 fn starts(cluster: &Cluster) -> Result<Vec<Value>> {

@@ -10,11 +10,9 @@ use libtest_mimic::Trial;
 /// Long enough for emulation without KVM.
 const TIMEOUT: Duration = Duration::from_secs(900);
 
-/// An emulated cluster takes ten minutes or more, so these tests are for `cargo xtask test --full`.
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, options: &'static [&'static str]| {
-        Trial::test(name, move || test(options).map_err(|error| format!("{error:#}").into()))
-            .with_ignored_flag(true)
+        crate::shared::alone(&format!("single::{name}"), move || test(options))
     };
     vec![
         trial("a_cluster_on_one_machine_runs_a_pod_and_resolves_its_service", &["--driver", "qemu"]),
@@ -22,7 +20,7 @@ pub fn trials() -> Vec<Trial> {
     ]
 }
 
-fn test(options: &[&str]) -> Result<()> {
+pub fn test(options: &[&str]) -> Result<()> {
     let cluster = Cluster::boot_with(include_str!("../../profiles/examples/single.toml"), options)?;
     cluster.node_ready("s1", TIMEOUT)?;
     wait::until("the pod is created", TIMEOUT, || cluster.apply(include_str!("../xtask/demo.yaml")))?;

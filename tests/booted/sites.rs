@@ -10,8 +10,9 @@ use libtest_mimic::Trial;
 
 use crate::cluster::{TIMEOUT, get};
 use crate::etcd::members_ready;
-use crate::ha::{Gaps, owner_among};
+use crate::ha::owner_among;
 use crate::links::link_with;
+use crate::outage::Gaps;
 use crate::{life, shared};
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
@@ -22,10 +23,7 @@ pub fn trials() -> Vec<Trial> {
             shared::run(module_path!(), || with_pods("office"), test)
         })
     };
-    // For `cargo xtask test --full`.
-    let slow = |name: &str, test: fn() -> Result<()>| {
-        shared::alone(&format!("sites::{name}"), test).with_ignored_flag(true)
-    };
+    let alone = |name: &str, test: fn() -> Result<()>| shared::alone(&format!("sites::{name}"), test);
     vec![
         office("pods_etcd_storage_and_the_node_api_use_their_vlans", separate_networks),
         office("a_change_that_cuts_a_machine_off_undoes_itself", |cluster| {
@@ -33,16 +31,15 @@ pub fn trials() -> Vec<Trial> {
         }),
         office("a_change_that_cuts_off_only_etcd_undoes_itself", |cluster| {
             undone(cluster, "vlan = 20", "etcd member")
-        })
-        .with_ignored_flag(true),
+        }),
         office("bond_mtu_and_routes_change_without_a_reboot", changed),
-        slow("pods_in_two_racks_reach_each_other", racks),
-        slow("two_servers_and_a_small_one_survive_the_loss_of_a_server", two_servers),
-        slow("servers_at_home_come_up_by_dhcp", || with_pods("home").map(drop)),
-        slow("three_stacked_vms_share_their_address", || {
+        alone("pods_in_two_racks_reach_each_other", racks),
+        alone("two_servers_and_a_small_one_survive_the_loss_of_a_server", two_servers),
+        alone("servers_at_home_come_up_by_dhcp", || with_pods("home").map(drop)),
+        alone("three_stacked_vms_share_their_address", || {
             lose_owner(&boot(&example("proxmox")?)?, &["cp1", "cp2", "cp3"])
         }),
-        slow("servers_for_cilium_wait_for_their_plugin", cilium),
+        alone("servers_for_cilium_wait_for_their_plugin", cilium),
     ]
 }
 

@@ -9,7 +9,7 @@ use e2e::cluster::Cluster;
 use libtest_mimic::Trial;
 
 use crate::etcd::members_ready;
-use crate::ha::Gaps;
+use crate::outage::Gaps;
 use crate::shared;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -47,16 +47,11 @@ spec:
           labelSelector: { matchLabels: { app: spread } }
 "#;
 
-/// For `cargo xtask test --full`.
 pub fn trial() -> Trial {
-    Trial::test("a_stacked_cluster_survives_a_lost_machine_and_spreads_pods_over_zones", || {
-        test().map_err(|error| format!("{error:#}").into())
-    })
-    .with_ignored_flag(true)
+    shared::alone("stacked::a_stacked_cluster_survives_a_lost_machine_and_spreads_pods_over_zones", test)
 }
 
 fn test() -> Result<()> {
-    shared::stop();
     let description = format!("{}{WORKERS}", include_str!("../../profiles/examples/stacked.toml"));
     let cluster = Cluster::boot_with(&description, &["--driver", &cli::driver(), "--timeout", "900"])?;
     for node in ["cp1", "cp2", "cp3", "w1", "w2", "w3"] {

@@ -30,23 +30,18 @@ cards = ["00:12.0"]
 mtu = 9000
 "#;
 
-/// For `cargo xtask test --full`, like those on QEMU.
 pub fn trials() -> Vec<Trial> {
-    vec![
-        shared::alone("system::a_machine_returns_from_a_wrong_kernel_argument", wrong_argument)
-            .with_ignored_flag(true),
-    ]
+    vec![shared::alone("system::a_machine_returns_from_a_wrong_kernel_argument", wrong_argument)]
 }
 
 pub fn on_qemu() -> Vec<Trial> {
-    let trials = [
+    vec![
         shared::alone(
             "system::a_signed_image_has_the_arguments_modules_cards_and_agents_of_its_description",
             server,
         ),
         shared::alone("system::a_machine_enrols_over_a_vlan_on_a_bond", enrols),
-    ];
-    trials.map(|trial| trial.with_ignored_flag(true)).into()
+    ]
 }
 
 fn wrong_argument() -> Result<()> {

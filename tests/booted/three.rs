@@ -9,22 +9,18 @@ use e2e::cluster::Cluster;
 use libtest_mimic::Trial;
 
 use crate::etcd::members_ready;
-use crate::ha::{Gaps, machine_up, owner_among};
+use crate::ha::{machine_up, owner_among};
+use crate::outage::Gaps;
 use crate::shared;
 
 const MACHINES: [&str; 3] = ["s1", "s2", "s3"];
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// For `cargo xtask test --full`.
 pub fn trial() -> Trial {
-    Trial::test("three_machines_keep_the_api_when_one_hangs_loses_power_or_its_api_server", || {
-        test().map_err(|error| format!("{error:#}").into())
-    })
-    .with_ignored_flag(true)
+    shared::alone("three::three_machines_keep_the_api_when_one_hangs_loses_power_or_its_api_server", test)
 }
 
 fn test() -> Result<()> {
-    shared::stop();
     let description = include_str!("../../profiles/examples/three.toml");
     let cluster = Cluster::boot_with(description, &["--driver", &cli::driver(), "--timeout", "900"])?;
     let client = Client::admin(&cluster.files());

@@ -17,7 +17,7 @@ pub fn trials() -> Vec<Trial> {
 }
 
 fn trial(name: &str, test: fn() -> Result<()>) -> Trial {
-    Trial::test(name, move || test().map_err(|error| format!("{error:#}").into()))
+    crate::shared::alone(&format!("upgrade::{name}"), test)
 }
 
 /// A key pair that signs updates.

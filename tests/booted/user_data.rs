@@ -22,7 +22,7 @@ const MAKE: &str = r#"
     for format in nocloud config-drive; do "$SLIPWAY" config disk lb1 --cluster cluster --format $format --output $format; done"#;
 
 pub fn trial() -> Trial {
-    shared::alone("a_machine_finds_its_config_in_user_data_of_all_tools", boots)
+    shared::alone("user_data::a_machine_finds_its_config_in_user_data_of_all_tools", boots)
 }
 
 fn boots() -> Result<()> {

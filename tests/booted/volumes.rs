@@ -22,8 +22,7 @@ pub fn trials() -> Vec<Trial> {
     };
     vec![
         trial("a_full_volume_has_the_size_of_its_claim_and_leaves_the_machine_its_space", full_volume),
-        // For `cargo xtask test --full`: the server is away for a minute.
-        trial("pods_on_two_workers_write_to_an_nfs_server_that_goes_away", nfs).with_ignored_flag(true),
+        trial("pods_on_two_workers_write_to_an_nfs_server_that_goes_away", nfs),
         trial("postgresql_keeps_its_rows_after_a_reboot", reboot),
     ]
 }

@@ -20,8 +20,8 @@ const KILLED: &str = "etcd1";
 const NAME: &str = "<img src=x onerror=\"document.title='script'\">";
 
 pub fn trials() -> Vec<Trial> {
-    let name = "the_dashboards_page_shows_a_killed_machine_and_answers_no_other_page";
-    vec![Trial::test(name, || on_cluster(test)).with_ignored_flag(!Browser::is_installed())]
+    let name = "dashboard::the_dashboards_page_shows_a_killed_machine_and_answers_no_other_page";
+    vec![Trial::test(name, || on_cluster(test))]
 }
 
 struct Dashboard {

@@ -39,7 +39,7 @@ pub fn trials() -> Vec<Trial> {
         cluster.apply(include_str!("echo.yaml")).and_then(|()| policies::ingress(cluster))
     };
     vec![
-        trial("a_policy_allows_only_the_pods_that_it_names", policy).with_ignored_flag(true),
+        trial("a_policy_allows_only_the_pods_that_it_names", policy),
         trial("bird_learns_the_address_of_a_service_from_both_workers", bgp),
         trial("the_commands_and_objects_of_the_docs_work", documented),
     ]

@@ -37,14 +37,6 @@ pub struct Browser {
 }
 
 impl Browser {
-    pub fn is_installed() -> bool {
-        Command::new(PROGRAM)
-            .arg("--version")
-            .stdout(Stdio::null())
-            .status()
-            .is_ok_and(|status| status.success())
-    }
-
     pub fn start() -> Result<Self> {
         let profile = tempfile::tempdir().context("creating a directory for Chromium")?;
         // The pipe has the descriptors 3 and 4.

@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
@@ -47,7 +47,10 @@ impl Cluster {
         let files = cluster.files();
         let files = files.to_string_lossy();
         make(&file.to_string_lossy(), &files)?;
+        let started = Instant::now();
         cli::run([&["lab", "up", &cluster.lab, "--cluster", &files], options].concat())?;
+        let machines = description.matches("[[machine]]").count();
+        println!("boot of a cluster with {machines} machines: {} s", started.elapsed().as_secs());
         Ok(cluster)
     }
 

@@ -1,10 +1,11 @@
 //! Boots one machine alone: the load balancer of the demo cluster, with a changed config, image or data disk.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -22,6 +23,8 @@ const FIRMWARE_TIMEOUT: Duration = Duration::from_secs(600);
 pub struct Machine<'a> {
     setup: &'a Setup,
     timeout: Duration,
+    /// The time of the power-on, until the first boot has been reported.
+    started: Cell<Option<Instant>>,
 }
 
 /// The files of a machine before its first boot.
@@ -88,6 +91,10 @@ impl Setup {
         }
         self.images = to;
         Ok(self.images.join("lb/slot.img"))
+    }
+
+    pub fn use_images(&mut self, directory: PathBuf) {
+        self.images = directory;
     }
 
     /// Builds the disk image again, signed for Secure Boot.
@@ -187,8 +194,9 @@ impl Setup {
         for disk in &disks {
             args.extend(["--data-disk", disk]);
         }
+        let started = Cell::new(Some(Instant::now()));
         cli::run(args)?;
-        Ok(Machine { setup: self, timeout })
+        Ok(Machine { setup: self, timeout, started })
     }
 }
 
@@ -202,6 +210,11 @@ impl Machine<'_> {
     pub fn wait_for_line(&self, words: &[&str], skip: usize) -> Result<String> {
         wait::until(&format!("the console shows {words:?}"), self.timeout, || {
             let console = self.console()?;
+            if console.contains("machine: up")
+                && let Some(started) = self.started.take()
+            {
+                println!("boot of {}: {} s", self.setup.lab, started.elapsed().as_secs());
+            }
             let line = console.lines().filter(|line| words.iter().all(|word| line.contains(word))).nth(skip);
             line.map(str::to_owned).with_context(|| format!("the console shows:\n{console}"))
         })

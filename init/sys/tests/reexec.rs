@@ -22,6 +22,8 @@ fn main() {
                 let output = Command::new(program).args(["crash", how]).output().unwrap();
                 assert_eq!(String::from_utf8_lossy(&output.stdout), "recovered\n", "{how}: {output:?}");
             }
+            // `cargo xtask check` takes a program without this line for one that has crashed.
+            println!("test result: ok. 1 passed; 0 failed; 0 ignored");
         }
     }
 }

@@ -62,16 +62,18 @@ fn main() -> ExitCode {
     let trials = tests().into_iter().map(|(name, test)| match &host {
         Ok(host) => {
             let boot = Boot::Outside(name, host.clone());
-            Trial::test(name, move || {
+            Trial::test(format!("pid1::{name}"), move || {
                 test(&boot);
                 Ok(())
             })
         }
         Err(Some(error)) => {
             let error = error.clone();
-            Trial::test(name, move || Err(error.into()))
+            Trial::test(format!("pid1::{name}"), move || Err(error.into()))
         }
-        Err(None) => Trial::test(name, || Ok(())).with_kind("SLIPWAY is not set").with_ignored_flag(true),
+        Err(None) => Trial::test(format!("pid1::{name}"), || Ok(()))
+            .with_kind("SLIPWAY is not set")
+            .with_ignored_flag(true),
     });
     libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }

@@ -1,10 +1,6 @@
-//! Counts tests from the `test result:` lines of their output.
-//!
-//! A test that cannot run on this host prints `SKIPPED: reason` and returns. The test runner counts it as passed; here it
-//! counts as skipped.
+//! Numbers of passed, failed and skipped tests.
 
 use std::fmt;
-use std::mem;
 use std::ops::AddAssign;
 
 use anyhow::{Result, bail};
@@ -16,28 +12,9 @@ pub struct Counts {
     pub skipped: usize,
 }
 
-#[derive(Debug, Default)]
-pub struct Parser {
-    pub counts: Counts,
-    /// `SKIPPED:` lines since the last `test result:` line.
-    skipped: usize,
-}
-
-impl Parser {
-    pub fn line(&mut self, line: &str) {
-        if line.starts_with("SKIPPED:") {
-            self.skipped += 1;
-        } else if let Some(mut counts) = Counts::parse(line) {
-            let skipped = mem::take(&mut self.skipped).min(counts.passed);
-            counts.passed -= skipped;
-            counts.skipped += skipped;
-            self.counts += counts;
-        }
-    }
-}
-
 impl Counts {
-    fn parse(line: &str) -> Option<Self> {
+    /// Reads a `test result:` line.
+    pub fn parse(line: &str) -> Option<Self> {
         let counts = line.trim().strip_prefix("test result: ")?.split_once(". ")?.1;
         let count = |word: &str| {
             counts.split(';').find_map(|part| part.trim().strip_suffix(word)?.trim().parse::<usize>().ok())
@@ -47,10 +24,6 @@ impl Counts {
 
     pub fn of(passed: bool) -> Self {
         Self { passed: usize::from(passed), failed: usize::from(!passed), skipped: 0 }
-    }
-
-    pub fn total(self) -> usize {
-        self.passed + self.failed + self.skipped
     }
 
     /// Prints the counts. An error if a test failed.
@@ -86,18 +59,5 @@ mod tests {
         let line = "test result: FAILED. 12 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; finished in 0.01s";
         assert_eq!(Counts::parse(line), Some(Counts { passed: 12, failed: 1, skipped: 2 }));
         assert_eq!(Counts::parse("running 12 tests"), None);
-    }
-
-    #[test]
-    fn skipped_tests_do_not_count_as_passed() {
-        let result = |passed| format!("test result: ok. {passed} passed; 0 failed; 1 ignored; 0 measured");
-        let mut parser = Parser::default();
-        for line in [".....", "SKIPPED: not root", "..", &result(8), &result(3)] {
-            parser.line(line);
-        }
-        assert_eq!(parser.counts, Counts { passed: 10, failed: 0, skipped: 3 });
-        // One test printed two reasons.
-        ["SKIPPED: a", "SKIPPED: b", &result(1)].iter().for_each(|line| parser.line(line));
-        assert_eq!(parser.counts, Counts { passed: 10, failed: 0, skipped: 5 });
     }
 }

@@ -1,11 +1,10 @@
-//! Packages and whole systems from the Debian mirror of this machine's apt.
+//! Whole systems from the Debian mirror of this machine's apt.
 
 use std::io::stderr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result};
-use nix::unistd::geteuid;
 
 use crate::repro::remove_tree;
 use crate::run::loud;
@@ -13,27 +12,6 @@ use crate::run::loud;
 /// The release of Slipway's own Debian packages.
 pub const RELEASE: &str = "trixie";
 pub const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
-
-/// Installs a program that has its package's name. Returns false if it is missing, and this user cannot install it.
-pub fn install(program: &str) -> Result<bool> {
-    let exists = |program| {
-        Command::new(program)
-            .arg("--version")
-            .stdout(Stdio::null())
-            .status()
-            .is_ok_and(|status| status.success())
-    };
-    if exists(program) {
-        return Ok(true);
-    }
-    if !geteuid().is_root() || !exists("apt-get") {
-        return Ok(false);
-    }
-    loud(Command::new("apt-get").arg("update"))?;
-    let install = ["install", "--yes", "--no-install-recommends", program];
-    loud(Command::new("apt-get").args(install).env("DEBIAN_FRONTEND", "noninteractive"))?;
-    Ok(true)
-}
 
 /// The first mirror of Debian in apt's sources.
 pub fn mirror() -> Result<String> {

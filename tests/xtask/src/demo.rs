@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 
+use crate::images::{Driver, ROLES, build_images};
 use crate::run::{loud, root, slipway};
-use crate::test::{Driver, ROLES, build_images};
 
 /// How long the pod may take after the machines are up.
 const POD_TIMEOUT: Duration = Duration::from_secs(300);

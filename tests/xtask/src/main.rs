@@ -11,11 +11,14 @@ mod debian;
 mod demo;
 mod docker_archive;
 mod fuzz;
+mod host_tools;
+mod images;
 mod mutants;
 mod release;
 mod repro;
 mod run;
 mod soak;
+mod stages;
 mod test;
 mod tidy;
 
@@ -31,9 +34,9 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Run format and house checks, lints and unit tests
-    Check,
-    /// Run CI: checks, image builds, tests on booted machines
+    /// Run format and house checks, lints and unit tests, of Rust and Go
+    Check(test::Skips),
+    /// Run the checks and the tests of every commit, or suites of tests/suites.toml
     Test(test::Args),
     /// Build images, boot four machines and send a request to a pod
     Demo(demo::Args),
@@ -57,7 +60,7 @@ enum Task {
 
 fn main() -> Result<()> {
     match Cli::parse().task {
-        Task::Check => check::run(false).map(|counts| println!("{counts}")),
+        Task::Check(args) => test::only_check(&args),
         Task::Test(args) => test::run(&args),
         Task::Demo(args) => demo::run(&args),
         Task::Release(args) => release::run(&args),

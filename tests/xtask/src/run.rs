@@ -1,15 +1,12 @@
 //! Runs programs from the root of the checkout, and prints each command.
 
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
-
-use crate::counts::{Counts, Parser};
 
 /// `slipway lock` is not in a plain build.
 pub const FEATURES: &str = "slipway/lock";
@@ -25,6 +22,11 @@ pub fn root() -> PathBuf {
 pub fn command<S: AsRef<OsStr>>(program: &str, args: impl IntoIterator<Item = S>) -> Command {
     let mut command = Command::new(program);
     command.args(args).current_dir(root());
+    // `cargo run` sets these for xtask. Build scripts watch them, so cargo would compile again after each direct call.
+    let is_of_xtask = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_of_xtask(&name.to_string_lossy())) {
+        command.env_remove(name);
+    }
     command
 }
 
@@ -33,7 +35,7 @@ pub fn cargo(args: &[&str]) -> Command {
 }
 
 /// Always the same packages and features: cargo compiles shared dependencies again for any other selection.
-pub fn cargo_test(args: &[&str]) -> Command {
+fn cargo_test(args: &[&str]) -> Command {
     cargo(&[&["test", "--workspace", "--features", FEATURES], args].concat())
 }
 
@@ -48,13 +50,15 @@ pub fn slipway(args: &[&str]) -> Result<Command> {
     Ok(command(&slipway_path().to_string_lossy(), args))
 }
 
-/// Builds `slipway` together with all tests, which need the same dependencies.
-pub fn build_slipway_for_tests() -> Result<()> {
-    if SLIPWAY_IS_BUILT.get().is_none() {
-        loud(&mut cargo_test(&["--quiet", "--tests", "--no-run"]))?;
-        SLIPWAY_IS_BUILT.get_or_init(|| ());
-    }
-    Ok(())
+/// Builds `slipway` together with all tests, which need the same dependencies. Returns cargo's messages.
+pub fn build_slipway_for_tests() -> Result<String> {
+    let mut build =
+        cargo_test(&["--quiet", "--tests", "--no-run", "--message-format=json-render-diagnostics"]);
+    announce(&build);
+    let output = build.stderr(Stdio::inherit()).output().context("starting cargo")?;
+    ensure!(output.status.success(), "building the tests: cargo ended with {}", output.status);
+    SLIPWAY_IS_BUILT.get_or_init(|| ());
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Builds a component and returns the directory of its files.
@@ -104,20 +108,4 @@ pub fn quiet(command: &mut Command) -> Result<()> {
         bail!("{}", String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(())
-}
-
-/// Runs tests, prints their output and counts them. Returns also whether the command succeeded.
-pub fn count_tests(command: &mut Command) -> Result<(bool, Counts)> {
-    announce(command);
-    let name = command.get_program().display().to_string();
-    let mut child = command.stdout(Stdio::piped()).spawn().with_context(|| format!("starting {name}"))?;
-    let stdout = child.stdout.take().with_context(|| format!("reading the output of {name}"))?;
-    let mut parser = Parser::default();
-    for line in BufReader::new(stdout).lines() {
-        let line = line.with_context(|| format!("reading the output of {name}"))?;
-        println!("{line}");
-        parser.line(&line);
-    }
-    let status = child.wait().with_context(|| format!("waiting for {name}"))?;
-    Ok((status.success(), parser.counts))
 }

@@ -29,8 +29,8 @@ fn main() -> ExitCode {
     // `cargo xtask test` sets it when there are images.
     let has_images = std::env::var_os("SLIPWAY").is_some();
     let labs = ALL.into_iter().map(|program| {
-        let name = format!("a_lab_comes_up_with_addresses_from_{}", program.name());
-        trial(name, move |site| a_lab_comes_up(site, program)).with_ignored_flag(!has_images)
+        let name = format!("dhcp_servers::a_lab_comes_up_with_addresses_from_{}", program.name());
+        trial(name, move |site| a_lab_comes_up(site, program))
     });
     if has_images {
         let mut arguments = Arguments::from_args();
@@ -57,7 +57,7 @@ fn main() -> ExitCode {
         trial("a_refused_route_does_not_block_the_others", a_refused_route_does_not_block_the_others),
         trial("the_program_on_the_port_is_named", the_program_on_the_port_is_named),
     ];
-    libtest_mimic::run(&Arguments::from_args(), trials.chain(others).chain(labs).collect()).exit_code()
+    libtest_mimic::run(&Arguments::from_args(), trials.chain(others).collect()).exit_code()
 }
 
 fn trial(name: impl Into<String>, test: impl FnOnce(&mut Site) + Send + 'static) -> Trial {

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::{artifact, rebuild, timed};
 use crate::demo::{self, Cluster};
+use crate::images::{Driver, ROLES, build_images};
 use crate::run::{loud, slipway};
-use crate::test::{Driver, ROLES, build_images};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {

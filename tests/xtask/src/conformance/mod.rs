@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::counts::Counts;
+use crate::images::{Driver, ROLES, build_images};
 use crate::run::{build_slipway_for_tests, component, loud, root, slipway, target_dir};
-use crate::test::{Driver, ROLES, build_images};
 use images::ImageSpec;
 use specs::{Event, Selection};
 

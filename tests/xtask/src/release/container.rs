@@ -4,9 +4,8 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
-use crate::counts::Counts;
 use crate::repro::remove_tree;
 use crate::repro::second_build::{self, BuildUser, Surroundings};
 use crate::run::{component, target_dir};
@@ -23,7 +22,7 @@ source /usr/share/bash-completion/completions/slipway && complete -p slipway
 test -z \"$(dpkg --verify slipway)\"";
 
 /// The container has only a shell and the programs of `e2e-userland`.
-pub fn with_archive(release: &Path) -> Result<Counts> {
+pub fn with_archive(release: &Path) -> Result<()> {
     let root = target_dir().join("release-container");
     remove_tree(&root)?;
     make_directories(&root)?;
@@ -44,11 +43,11 @@ pub fn with_archive(release: &Path) -> Result<Counts> {
 }
 
 /// The container is a new, minimal Debian.
-pub fn with_package(release: &Path) -> Result<Counts> {
-    if !debian::install("mmdebstrap")? || BuildUser::available() != BuildUser::Another {
-        println!("release: the test of the Debian package is skipped: it needs root and mmdebstrap");
-        return Ok(Counts { skipped: 1, ..Counts::default() });
-    }
+pub fn with_package(release: &Path) -> Result<()> {
+    ensure!(
+        BuildUser::available() == BuildUser::Another,
+        "this test needs root, and user namespaces for all"
+    );
     let root = target_dir().join("release-debian");
     debian::bootstrap(&root, &["man-db", "minisign"])?;
     make_directories(&root)?;
@@ -102,14 +101,9 @@ impl Container {
     }
 
     /// Keeps the files of a failed test.
-    fn finish(self, outcome: Result<()>) -> Result<Counts> {
-        match &outcome {
-            Ok(()) => remove_tree(&self.root)?,
-            Err(error) => {
-                println!("release: commands of the docs failed in {}: {error:#}", self.root.display())
-            }
-        }
-        Ok(Counts::of(outcome.is_ok()))
+    fn finish(self, outcome: Result<()>) -> Result<()> {
+        outcome.with_context(|| format!("running the commands of the docs in {}", self.root.display()))?;
+        remove_tree(&self.root)
     }
 }
 

@@ -3,17 +3,18 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use image_format::Digest;
 use image_format::artifacts::{self, Artifacts};
 use walkdir::WalkDir;
 
-use crate::counts::Counts;
-use crate::repro::make_empty;
+use crate::repro::{make_empty, remove_tree};
 use crate::run::{loud, root, slipway, target_dir};
+use crate::test;
 use archive::Archive;
 
 mod archive;
+mod changelog;
 mod container;
 mod package;
 mod signature;
@@ -23,6 +24,8 @@ const ROLES: [&str; 6] = ["lb", "etcd", "worker", "control-plane", "stacked", "s
 /// Programs for the host and the kernels of labs, behind their directory in the output of `slipway build`.
 const COMPONENTS: [(&str, &str); 4] =
     [("tools", "slipway"), ("tools", "kubectl"), ("kernel", "kernel"), ("kernel", "kernel-um")];
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const CHANGELOG: &str = "CHANGELOG.md";
 const SUMS: &str = "SHA256SUMS";
 
 /// Paths in the archive for labs, and in the checkout.
@@ -44,22 +47,43 @@ pub struct Args {
     /// Create the release key without a passphrase, if there is none yet
     #[arg(long)]
     no_passphrase: bool,
-    /// Only test a new archive for labs and a new Debian package, each in a container
+    /// Run the suite `release`: make the files with a key for tests, and boot them
     #[arg(long)]
     test: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     if args.test {
-        ensure!(test()?.failed == 0, "the test of the release failed");
-        return Ok(());
+        return test::run(&test::Args::suite("release"));
     }
     // Before the builds, which take long.
-    let key = signature::key(args.no_passphrase)?;
+    changelog::check(&fs::read_to_string(root().join(CHANGELOG)).context("reading the changelog")?, VERSION)?;
+    make(&root().join("out/release"), &signature::key(args.no_passphrase)?)
+}
+
+/// Where the suite `release` finds its files. `tests/booted/release.rs` has this path, too.
+fn for_tests() -> PathBuf {
+    target_dir().join("release-test")
+}
+
+/// Makes a whole release with a key of its own.
+pub fn make_for_tests() -> Result<()> {
+    make(&for_tests(), &signature::in_directory(&target_dir().join("release-test-key"), None, true)?)
+}
+
+pub fn test_archive() -> Result<()> {
+    container::with_archive(&for_tests())
+}
+
+pub fn test_package() -> Result<()> {
+    container::with_package(&for_tests())
+}
+
+fn make(destination: &Path, key: &signature::ReleaseKey) -> Result<()> {
     let signer = key.secret.to_str().context("the path of the release key is not UTF-8")?;
-    let media = ["--artifact=disk", "--artifact=iso", "--artifact=pxe", "--artifact=update"];
-    let images = build(&[&media[..], &["--update-key", signer]].concat())?;
-    let release = root().join("out/release");
+    let images = build(signer)?;
+    // An interrupted run leaves the release before, and no part of this one in its place.
+    let release = destination.with_extension("partial");
     make_empty(&release)?;
     write_lab(&images, &release.join("slipway.tar.zst"))?;
     package::write(&images, &release)?;
@@ -75,38 +99,34 @@ pub fn run(args: &Args) -> Result<()> {
         let name = format!("{component}.spdx.json");
         copy(&images.join(directory).join(&name), &release.join(&name))?;
     }
-    println!("{}\nThe release is in {}", sign(&release, &key)?, release.display());
+    copy(&root().join(CHANGELOG), &release.join(CHANGELOG))?;
+    sign(&release, key)?;
+    remove_tree(destination)?;
+    fs::rename(&release, destination).with_context(|| format!("creating {}", destination.display()))?;
+    println!("Slipway {VERSION} is in {}:", destination.display());
+    for entry in WalkDir::new(destination).min_depth(1).sort_by_file_name() {
+        let entry = entry.context("listing the release")?;
+        let kib = entry.metadata().context("listing the release")?.len().div_ceil(1024);
+        println!("{kib:>10} KiB  {}", entry.file_name().display());
+    }
     Ok(())
 }
 
-/// Runs the commands of docs/ci.md and docs/install.md with a new release, in containers.
-pub fn test() -> Result<Counts> {
-    let images = build(&[])?;
-    let (release, keys) = (target_dir().join("release-test"), target_dir().join("release-test-key"));
-    make_empty(&release)?;
-    write_lab(&images, &release.join("slipway.tar.zst"))?;
-    package::write(&images, &release)?;
-    sign(&release, &signature::in_directory(&keys, None, true)?)?;
-    let mut counts = container::with_archive(&release)?;
-    counts += container::with_package(&release)?;
-    Ok(counts)
-}
-
-/// Writes and returns the checksums of a release.
-fn sign(release: &Path, key: &signature::ReleaseKey) -> Result<String> {
+/// Writes the checksums of a release, their signature and its public key.
+fn sign(release: &Path, key: &signature::ReleaseKey) -> Result<()> {
     let sums = checksums(release)?;
     write(&release.join(SUMS), &sums)?;
     write(&release.join(format!("{SUMS}.minisig")), &key.sign(&sums)?)?;
-    write(&release.join("slipway.pub"), &key.public)?;
-    Ok(sums)
+    write(&release.join("slipway.pub"), &key.public)
 }
 
 /// Builds all images into a directory of its own: other images trust the keys of this user.
-fn build(options: &[&str]) -> Result<PathBuf> {
+fn build(signer: &str) -> Result<PathBuf> {
     let images = target_dir().join("release-images");
     let mut build = slipway(&["build", "--trust-first", "--out"])?;
     build.arg(&images).args(COMPONENTS.into_iter().flat_map(|(_, name)| ["--component", name]));
-    loud(build.args(options).args(ROLES))?;
+    build.args(["--artifact=disk", "--artifact=iso", "--artifact=pxe", "--artifact=update"]);
+    loud(build.args(["--update-key", signer]).args(ROLES))?;
     Ok(images)
 }
 

@@ -9,11 +9,10 @@ use anyhow::{Context, Result};
 use walkdir::WalkDir;
 
 use super::archive::Archive;
-use super::{copy, lab_images, write as write_text};
+use super::{CHANGELOG, VERSION, copy, lab_images, write as write_text};
 use crate::repro::{make_empty, remove_tree};
 use crate::run::{loud, quiet, root, target_dir};
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// `slipway` finds its images beside itself, so both are here.
 const HOME: &str = "usr/lib/slipway";
 /// The files in which shells look for completions.
@@ -71,7 +70,7 @@ fn stage(images: &Path, data: &Path) -> Result<()> {
         loud(Command::new(&program).args(["completion", shell]).stdout(script))?;
     }
     copy(&root().join("LICENSE"), &place("usr/share/doc/slipway/copyright")?)?;
-    let documents = ["README.md", "LICENSE-APACHE", "LICENSE-MIT", "docs", "profiles/examples"];
+    let documents = ["README.md", CHANGELOG, "LICENSE-APACHE", "LICENSE-MIT", "docs", "profiles/examples"];
     for document in documents.into_iter().flat_map(|name| WalkDir::new(root().join(name))) {
         let document = document.context("listing the docs")?;
         if let (true, Ok(name)) = (document.file_type().is_file(), document.path().strip_prefix(root())) {

@@ -15,8 +15,8 @@ use nix::sys::stat::{Mode, umask};
 use walkdir::WalkDir;
 
 use crate::counts::Counts;
+use crate::images::ROLES;
 use crate::run::{loud, root, slipway, slipway_path, target_dir};
-use crate::test::ROLES;
 use report::Rows;
 use second_build::{AT, BuildUser, Surroundings, USER};
 

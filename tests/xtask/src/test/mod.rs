@@ -1,136 +1,135 @@
-//! `cargo xtask test`: the checks, builds and tests of CI.
+//! `cargo xtask test` and `cargo xtask check`: selects the checks and suites, and runs them.
 
-use std::time::Instant;
+use std::fs;
 
-use anyhow::{Result, bail};
-use clap::ValueEnum;
+use anyhow::{Context, Result, ensure};
 
-use crate::counts::Counts;
-use crate::run::{build_slipway_for_tests, cargo_test, count_tests, loud, slipway, slipway_path};
-use crate::{check, conformance, debian, release, repro};
+use crate::images::Driver;
+use crate::run::root;
+use crate::stages::Stages;
+use crate::{check, host_tools};
+use programs::{Group, Program};
+use results::Results;
+use selection::Selection;
+use suites::{CHECK, DEFAULT, Suites};
 
-/// The roles of a highly available cluster.
-pub const ROLES: [&str; 4] = ["lb", "etcd", "control-plane", "worker"];
+mod events;
+mod pool;
+mod programs;
+mod results;
+mod selection;
+mod suites;
+mod tasks;
+mod unit;
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Args {
+    /// Run only the tests with this text in their name, of any suite
+    filter: Option<String>,
+    /// Run this suite of tests/suites.toml. Repeat for several. Default: the checks and the suite `default`
+    #[arg(long = "suite", value_name = "NAME", conflicts_with = "full")]
+    suites: Vec<String>,
+    /// Run the checks and all suites. Takes hours
+    #[arg(long)]
+    full: bool,
+    /// Run only the tests on machines of this driver
+    #[arg(long, value_enum)]
+    driver: Option<Driver>,
+    /// Print the selected tests with their suites, and run none
+    #[arg(long)]
+    list: bool,
     /// Skip the checks of `cargo xtask check`
     #[arg(long)]
     no_check: bool,
-    /// Also run the slow tests: every way to boot, on emulated machines, rolling upgrades, and a release in a container
+    #[command(flatten)]
+    skips: Skips,
+}
+
+#[derive(Debug, Default, Clone, Copy, clap::Args)]
+pub struct Skips {
+    /// Succeed although tests cannot run for lack of a program on this host
     #[arg(long)]
-    full: bool,
-    /// Only run tests on booted machines with this text in their name
-    filter: Option<String>,
-    /// Driver of the machines. Default: User-mode Linux; without a filter also QEMU, for a few tests
-    #[arg(long, value_enum)]
-    driver: Option<Driver>,
+    allow_skips: bool,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Driver {
-    /// User-mode Linux: no KVM needed
-    #[default]
-    Uml,
-    /// QEMU: uses KVM if available
-    Qemu,
+impl Args {
+    pub fn suite(name: &str) -> Self {
+        Self { suites: vec![name.to_owned()], ..Self::default() }
+    }
+
+    /// The suites to look for tests in.
+    fn suites<'a>(&'a self, all: &'a Suites) -> Vec<&'a str> {
+        let mut names = vec![CHECK, DEFAULT];
+        if !self.suites.is_empty() {
+            return self.suites.iter().map(String::as_str).collect();
+        } else if self.full || self.filter.is_some() {
+            names.extend(all.0.keys().map(String::as_str).filter(|name| ![CHECK, DEFAULT].contains(name)));
+        }
+        names.retain(|name| !(self.no_check && *name == CHECK));
+        names
+    }
+
+    /// `driver` is `None` for a task.
+    fn selects(&self, test: &str, driver: Option<Driver>) -> bool {
+        self.filter.as_ref().is_none_or(|filter| test.contains(filter))
+            && self.driver.is_none_or(|wanted| driver == Some(wanted))
+    }
 }
 
-impl Driver {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Driver::Uml => "uml",
-            Driver::Qemu => "qemu",
-        }
-    }
-
-    fn kernel(self) -> &'static str {
-        match self {
-            Driver::Uml => "kernel-um",
-            Driver::Qemu => "kernel",
-        }
-    }
+pub fn only_check(skips: &Skips) -> Result<()> {
+    run(&Args { skips: *skips, ..Args::suite(CHECK) })
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let started = Instant::now();
-    let mut counts = if args.no_check { Counts::default() } else { check::run(true)? };
-    build_slipway_for_tests()?;
-    let drivers = match (args.driver, &args.filter) {
-        (Some(driver), _) => vec![driver],
-        (None, Some(_)) => vec![Driver::Uml],
-        (None, None) => vec![Driver::Uml, Driver::Qemu],
-    };
-    let mut roles = ROLES.to_vec();
-    roles.push("single");
-    if args.full {
-        roles.push("stacked");
+    let (mut stages, mut results) = (Stages::default(), Results::default());
+    let outcome = run_stages(args, &mut stages, &mut results);
+    if args.list {
+        return outcome;
     }
-    build_images(&drivers, &roles)?;
-    if drivers.contains(&Driver::Qemu) {
-        make_boot_media()?;
+    println!("\n{stages}\nslipway: {}", results.counts);
+    outcome.and_then(|()| results.verdict(args.skips.allow_skips))
+}
+
+fn run_stages(args: &Args, stages: &mut Stages, results: &mut Results) -> Result<()> {
+    let text = fs::read_to_string(root().join(suites::FILE));
+    let suites = Suites::parse(&text.with_context(|| format!("reading {}", suites::FILE))?)?;
+    let names = args.suites(&suites);
+    let checks = names.contains(&CHECK) && args.filter.is_none() && !args.list;
+    // Before the builds, so that a typing error or a missing program costs no time.
+    names.iter().try_for_each(|name| suites.get(name).map(drop))?;
+    if checks {
+        install(&unit::PROGRAMS, args.skips)?;
+        check::lints(stages)?;
     }
-    if args.full {
-        loud(&mut slipway(&["build", "single", "--artifact", "disk"])?)?;
-    }
-    // The lock file does not name Chromium, because Debian's archive removes each version after some weeks.
-    if drivers.contains(&Driver::Uml) && !debian::install("chromium")? {
-        eprintln!("xtask: tests with a browser are skipped: install chromium");
-    }
-    if args.filter.is_none() {
-        counts += repro::run(&repro::Args::one_role())?;
-    }
-    let mut all_ended_well = true;
-    let mut run_tests = |test, driver: Driver| {
-        let mut command = cargo_test(&["--test", test, "--"]);
-        command.args(&args.filter).env("SLIPWAY", slipway_path()).env("SLIPWAY_DRIVER", driver.as_str());
-        if args.full {
-            command.arg("--include-ignored");
+
+    let programs = stages.run("compile the tests", Program::build_all)?;
+    let groups = Group::list_all(&programs)?;
+    let tests = groups.iter().flat_map(|group| &group.tests).map(String::as_str);
+    suites.check(&tests.chain(tasks::ALL.map(|(name, _)| name)).collect::<Vec<_>>())?;
+    let selections = names.iter().map(|name| Selection::new(args, name, &suites, &groups));
+    let mut selections = selections.collect::<Result<Vec<_>>>()?;
+    selections.retain(|selection| !selection.tests().is_empty());
+    ensure!(!selections.is_empty(), "no test matches; `cargo xtask test --full --list` prints all names");
+    if args.list {
+        for selection in &selections {
+            println!("{}: {}\n  {}", selection.name, selection.suite.about, selection.tests().join("\n  "));
         }
-        let (ended_well, counts) = count_tests(&mut command)?;
-        all_ended_well &= ended_well;
-        anyhow::Ok(counts)
-    };
-    for driver in drivers {
-        let mut found = run_tests("booted", driver)?;
-        if driver == Driver::Uml {
-            found += run_tests("pid1", driver)?;
-            found += run_tests("dhcp_servers", driver)?;
-            // The unit tests counted these tests as skipped, because they need images.
-            counts.skipped = counts.skipped.saturating_sub(found.total());
-        }
-        counts += found;
+        return Ok(());
     }
-    if args.filter.is_none() {
-        counts += conformance::run(&conformance::Args::quick())?;
-        if args.full {
-            counts += release::test()?;
-        }
+    selections.iter().try_for_each(|selection| install(&selection.suite.programs, args.skips))?;
+
+    if checks {
+        let variables = stages.run("tools of unit tests", unit::prepare)?;
+        *results += stages.run("unit tests", || unit::run(&programs, &variables))?;
+        results.verdict(args.skips.allow_skips)?;
     }
-    println!("took {} min", started.elapsed().as_secs().div_ceil(60));
-    println!("slipway: {counts}");
-    if !all_ended_well || counts.failed > 0 {
-        bail!("tests failed");
+    selections.iter().try_for_each(|selection| selection.run(stages, results))
+}
+
+fn install(programs: &[impl AsRef<str>], skips: Skips) -> Result<()> {
+    match host_tools::from_debian(programs) {
+        Err(error) if skips.allow_skips => eprintln!("xtask: {error:#}"),
+        outcome => outcome.context("preparing the host; --allow-skips runs the other tests")?,
     }
     Ok(())
-}
-
-/// Makes boot media of the smallest role, and rebuilds one to compare.
-fn make_boot_media() -> Result<()> {
-    let build = ["build", "lb", "--artifact", "disk", "--artifact", "iso", "--artifact", "pxe"];
-    loud(&mut slipway(&build)?)?;
-    loud(&mut slipway(&["verify", "out/lb/lb.iso"])?)
-}
-
-/// Builds images, kubectl, and the kernels for `drivers`. One command starts the longest jobs first.
-pub fn build_images(drivers: &[Driver], roles: &[&str]) -> Result<()> {
-    loud(&mut slipway(&["keys", "new", "--if-absent", "--no-passphrase"])?)?;
-    if drivers.contains(&Driver::Qemu) {
-        loud(&mut slipway(&["fetch", "--tools", "qemu"])?)?;
-    }
-    let mut build = slipway(&["build", "--component", "kubectl"])?;
-    for driver in drivers {
-        build.args(["--component", driver.kernel()]);
-    }
-    loud(build.args(roles))
 }

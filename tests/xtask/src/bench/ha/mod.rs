@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use crate::images::{Driver, ROLES, build_images};
 use crate::run::{build_slipway_for_tests, loud, slipway, target_dir};
-use crate::test::{Driver, ROLES, build_images};
 use events::{EVENTS, EVENTS_OF_THREE, Event, Lab};
 use gap::{Gap, Request};
 use load::{Load, Series};

@@ -34,10 +34,8 @@ pub struct Debian {
 
 impl Debian {
     pub fn build(work: &Path, (mut spec, labs): (LabSpec, Labs)) -> Result<Self> {
-        ensure!(
-            geteuid().is_root() && crate::debian::install("mmdebstrap")?,
-            "Debian's images need root and mmdebstrap"
-        );
+        ensure!(geteuid().is_root(), "Debian's images need root");
+        crate::host_tools::from_debian(&["mmdebstrap"])?;
         make_empty(work)?;
         quiet(Command::new("ssh-keygen").args(["-t", "ed25519", "-N", "", "-f"]).arg(work.join("key")))?;
         images::build(work, &work.join("key.pub"))?;

@@ -1,0 +1,35 @@
+name: suites
+
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  suite:
+    strategy:
+      fail-fast: false
+      matrix:
+        # A unit test of xtask compares this list with tests/suites.toml.
+        suite:
+          - addons
+          - bad-upgrades
+          - boot
+          - cluster
+          - conformance
+          - docs
+          - earlier-releases
+          - failover
+          - install
+          - lifecycle
+          - networks
+          - release
+          - rolling-upgrades
+    uses: ./.github/workflows/xtask.yml
+    with:
+      arguments: test --suite ${{ matrix.suite }}
+      name: ${{ matrix.suite }}
+      minutes: 240

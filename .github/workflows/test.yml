@@ -1,0 +1,21 @@
+name: test
+
+on:
+  push:
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: test-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    uses: ./.github/workflows/xtask.yml
+    with:
+      # Begins with all of `cargo xtask check`.
+      arguments: test
+      name: default
+      minutes: 150

@@ -1,0 +1,28 @@
+//! Tasks of xtask that suites run as tests.
+
+use std::time::Instant;
+
+use anyhow::Result;
+
+use super::events;
+use super::results::Results;
+use crate::run::{loud, slipway};
+use crate::{check, conformance, release, repro};
+
+pub type Task = (&'static str, fn() -> Result<()>);
+
+pub const ALL: [Task; 6] = [
+    ("workflows::actionlint_finds_no_error", check::workflows),
+    ("repro::verify_builds_the_same_iso", || loud(&mut slipway(&["verify", "out/lb/lb.iso"])?)),
+    ("repro::another_user_builds_the_same_load_balancer", || repro::run(&repro::Args::one_role())?.finish()),
+    ("conformance::some_tests_of_each_area_pass", || conformance::run(&conformance::Args::quick())?.finish()),
+    ("release::the_archive_boots_a_cluster_in_a_container", release::test_archive),
+    ("release::the_debian_package_boots_a_cluster_in_a_container", release::test_package),
+];
+
+pub fn run((name, task): &Task) -> Results {
+    println!("test {name} ...");
+    let started = Instant::now();
+    let outcome = task().inspect_err(|error| println!("Error: {error:#}"));
+    events::report(name, outcome.is_ok(), started.elapsed())
+}
