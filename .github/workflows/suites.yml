@@ -23,6 +23,7 @@ jobs:
           - docs
           - earlier-releases
           - failover
+          - firmware
           - install
           - lifecycle
           - networks

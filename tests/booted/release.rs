@@ -20,6 +20,7 @@ pub fn trials() -> Vec<Trial> {
         trial("the_qcow2_image_becomes_a_cluster_that_runs_a_pod", qcow2),
         trial("the_iso_image_installs_itself_and_takes_the_update", iso_and_update),
         trial("the_network_boot_files_enrol_a_machine", network),
+        trial("its_slipway_builds_from_its_sources_without_a_server", offline),
     ]
 }
 
@@ -87,6 +88,22 @@ fn iso_and_update(release: &Release) -> Result<()> {
     cli::run(["keys", "sign", &text(&update)])?;
     let version = upgrade::upgrade(&setup, &update)?;
     ensure!(version != other && version == version_of(&release.path("images/lb"))?, "it runs {version}");
+    Ok(())
+}
+
+/// Builds a component from each kind of source: Debian's packages, crates and Go's modules.
+fn offline(release: &Release) -> Result<()> {
+    let sources = text(&release.files.join("slipway-sources.tar.zst"));
+    let all = "fetch lb single --component slipway --component kernel-um --tools boot --tools qemu";
+    let some = "build --component haproxy --component pause --component cni-plugins";
+    for arguments in [vec!["fetch", "--input", &sources], all.split(' ').collect(), some.split(' ').collect()]
+    {
+        let mut command = Command::new(release.path("slipway"));
+        command.arg("--offline").args(&arguments).current_dir(release.directory.path());
+        command.env("SLIPWAY_STORE", release.path("store")).env("CARGO_HOME", release.path("no-cargo"));
+        let output = command.output().context("starting the release's slipway")?;
+        ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    }
     Ok(())
 }
 

@@ -89,6 +89,7 @@ fn make(destination: &Path, key: &signature::ReleaseKey) -> Result<()> {
     package::write(&images, &release)?;
     write_network_boot(&images, &release.join("slipway-network-boot.tar.zst"))?;
     write_updates(&images, &release.join("slipway-updates.tar.zst"))?;
+    loud(slipway(&["fetch", "--output"])?.arg(release.join("slipway-sources.tar.zst")))?;
     for role in ROLES {
         let files = images.join(role);
         copy(&files.join("disk.qcow2"), &release.join(format!("{role}.qcow2")))?;
