@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, anyhow};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
+use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use machine_config::machine::Manifests;
 use machine_config::pem::Secret;
@@ -69,6 +70,15 @@ pub(super) fn pack(files: &[ManifestFile]) -> Result<Option<Manifests>, Manifest
     Ok(Some(Manifests { secret: Secret::new(packed) }))
 }
 
+/// Compressors differ between builds of `slipway`, so equal objects can have other bytes.
+pub(super) fn have_same_objects(one: &Manifests, other: &Manifests) -> bool {
+    let unpack = |manifests: &Manifests| {
+        let packed = STANDARD.decode(manifests.secret.expose()).ok()?;
+        std::io::read_to_string(GzDecoder::new(packed.as_slice())).ok()
+    };
+    one == other || unpack(one).is_some_and(|objects| Some(objects) == unpack(other))
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -105,8 +115,7 @@ mod tests {
             Some(config.parts.control_plane.as_ref()?.manifests.clone()?.secret)
         };
         let packed = STANDARD.decode(packed("cp1").unwrap().expose()).unwrap();
-        let objects: Value =
-            serde_json::from_reader(flate2::read::GzDecoder::new(packed.as_slice())).unwrap();
+        let objects: Value = serde_json::from_reader(GzDecoder::new(packed.as_slice())).unwrap();
         assert_eq!(objects[0]["metadata"]["name"], "a");
     }
 

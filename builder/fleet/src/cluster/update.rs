@@ -9,7 +9,7 @@ use machine_config::{MachineConfig, MachineName, Part};
 use toml::{Table, Value};
 
 use super::issue::{self, IssueError};
-use super::{Plan, Secrets};
+use super::{Plan, Secrets, manifests};
 
 pub type Configs = BTreeMap<MachineName, MachineConfig>;
 
@@ -33,6 +33,11 @@ pub fn new_configs(
         if let (Some(new), Some(old)) = (&mut config.parts.etcd, old.and_then(|old| old.parts.etcd.as_ref()))
         {
             new.member_since = old.member_since;
+        }
+        let new = config.parts.control_plane.as_mut().and_then(|part| part.manifests.as_mut());
+        let old = old.and_then(|old| old.parts.control_plane.as_ref()?.manifests.as_ref());
+        if let Some((new, old)) = new.zip(old).filter(|(new, old)| manifests::have_same_objects(new, old)) {
+            new.clone_from(old);
         }
     }
     if !renew {
