@@ -341,7 +341,8 @@ mod tests {
         let path = |name: &str| directory.path().join(name);
         std::fs::create_dir_all(path("usr/share/OVMF")).unwrap();
         std::fs::create_dir_all(path("pxe")).unwrap();
-        for name in images.iter().chain(&["usr/share/OVMF/OVMF_CODE_4M.fd"]) {
+        for name in images.iter().chain(&["usr/share/OVMF/OVMF_CODE_4M.fd", "usr/share/OVMF/OVMF_VARS_4M.fd"])
+        {
             std::fs::write(path(name), "").unwrap();
         }
         let artifacts = Artifacts {

@@ -86,7 +86,8 @@ mod tests {
     use super::super::power_cuts::{self, Recorder};
     use super::*;
 
-    const SIZE: u64 = 256 << 20;
+    /// mkfs.xfs refuses less than 300 MB.
+    const SIZE: u64 = 320 << 20;
 
     /// The partitions of a disk with an old table: the first one begins before the place of the marker.
     fn partitions() -> Vec<Range<u64>> {
