@@ -32,19 +32,23 @@ use trust::envelope::{signer, verify};
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/tests/releases");
 
-/// A machine of 35c7354. Its replies are recorded, except the serial of its config.
+/// A machine of a release. Its replies are recorded, except the serial of its config.
 struct FakeMachine {
     name: String,
     replies: Value,
+    is_of_first_release: bool,
     serial: AtomicU64,
 }
 
 impl FakeMachine {
-    fn new(config: &MachineConfig) -> Arc<Self> {
+    fn new(config: &MachineConfig, release: &Path) -> Arc<Self> {
         let name = config.header.machine.to_string();
-        let replies = fs::read_to_string(format!("{RELEASES}/35c7354/replies.json")).unwrap();
+        // Directories from before the first release have its machines.
+        let is_of_first_release = release.ends_with("2c8f567") || release.ends_with("35c7354");
+        let release = if is_of_first_release { &release.with_file_name("35c7354") } else { release };
+        let replies = fs::read_to_string(release.join("replies.json")).unwrap();
         let replies = serde_json::from_str(&replies.replace("\"s1\"", &format!("{name:?}"))).unwrap();
-        Arc::new(Self { name, replies, serial: AtomicU64::new(config.header.serial) })
+        Arc::new(Self { name, replies, is_of_first_release, serial: AtomicU64::new(config.header.serial) })
     }
 
     /// Returns the address of its node API, which runs until the test ends.
@@ -93,7 +97,7 @@ impl FakeMachine {
         let verified = verify(envelope, &[signer(envelope).unwrap()]).unwrap();
         let text = str::from_utf8(verified.payload()).unwrap();
         let unknown = first_release::unknown_settings(&toml::from_str(text).unwrap());
-        assert!(unknown.is_empty(), "machines of 35c7354 refuse {unknown:?}");
+        assert!(unknown.is_empty() || !self.is_of_first_release, "machines of 35c7354 refuse {unknown:?}");
         let header = MachineConfig::parse(text).unwrap().header;
         assert_eq!(header.machine.as_str(), self.name);
         let before = self.serial.swap(header.serial, Ordering::Relaxed);
@@ -130,7 +134,7 @@ async fn clusters_of_every_release_can_be_changed_and_renewed() {
         copy(&sample, &cluster);
         let (mut machines, mut ports) = (Vec::new(), LabPorts::default());
         for (name, config) in directory::read_configs(&cluster, &signing_key).unwrap() {
-            let machine = FakeMachine::new(&config);
+            let machine = FakeMachine::new(&config, sample.parent().unwrap());
             ports.machines.insert(name.to_string(), Arc::clone(&machine).start(&config).await);
             machines.push(machine);
         }
