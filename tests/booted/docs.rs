@@ -1,4 +1,4 @@
-//! Runs the `sh` blocks of README and docs as a user would: in an empty directory, with keys and labs of their own.
+//! Runs the `sh` blocks of the docs as a user would: in an empty directory, with keys and labs of their own.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,6 @@ use e2e::cli;
 use libtest_mimic::Trial;
 
 use crate::shared;
-use crate::upgrade::copy_checkout;
 
 /// Starts of blocks that do not run here. Commands of cargo are tests themselves.
 const NOT_RUN: [&str; 2] = ["# needs hardware", "cargo xtask "];
@@ -27,14 +26,8 @@ struct Session {
 }
 
 const SESSIONS: [Session; 5] = [
-    Session {
-        name: "slipway_installs_from_git_and_works_in_an_empty_directory",
-        before: r#"git -C "$SOURCES" init --quiet
-            git -C "$SOURCES" add .
-            git -C "$SOURCES" -c user.name=test -c user.email=test@localhost commit --quiet --message test
-            PATH=$CARGO_INSTALL_ROOT/bin:${PATH#*:}"#,
-        pages: &["README.md", "docs/install.md"],
-    },
+    // `other_host.rs` runs the README.
+    Session { name: "slipway_works_in_an_empty_directory", before: "", pages: &["docs/install.md"] },
     Session {
         name: "a_cluster_is_operated",
         before: "slipway keys new
@@ -113,7 +106,6 @@ fn commands(page: &str) -> Result<Vec<String>> {
 fn run(session: &Session) -> Result<()> {
     let directory = tempfile::tempdir().context("creating a directory")?;
     let at = |name: &str| directory.path().join(name);
-    copy_checkout(&at("sources"))?;
     fs::create_dir(at("empty")).context("creating a directory")?;
     let program = cli::path()?;
     let programs = program.parent().unwrap_or(Path::new("."));
@@ -131,8 +123,6 @@ fn run(session: &Session) -> Result<()> {
             ("XDG_STATE_HOME", at("state")),
             ("XDG_DATA_HOME", at("data")),
         ])
-        .envs([("SOURCES", at("sources")), ("CARGO_INSTALL_ROOT", at("installed"))])
-        .env("REPOSITORY", format!("file://{}", at("sources").display()))
         .env("SLIPWAY_PASSPHRASE", "test")
         .stdin(Stdio::null())
         .output()

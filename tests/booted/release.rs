@@ -20,7 +20,7 @@ pub fn trials() -> Vec<Trial> {
         trial("the_qcow2_image_becomes_a_cluster_that_runs_a_pod", qcow2),
         trial("the_iso_image_installs_itself_and_takes_the_update", iso_and_update),
         trial("the_network_boot_files_enrol_a_machine", network),
-        trial("its_slipway_builds_from_its_sources_without_a_server", offline),
+        trial("its_slipway_finds_all_that_it_needs_in_its_sources", offline),
     ]
 }
 
@@ -91,11 +91,11 @@ fn iso_and_update(release: &Release) -> Result<()> {
     Ok(())
 }
 
-/// Builds a component from each kind of source: Debian's packages, crates and Go's modules.
+/// `other_host.rs` compiles from such a file.
 fn offline(release: &Release) -> Result<()> {
     let sources = text(&release.files.join("slipway-sources.tar.zst"));
     let all = "fetch lb single --component slipway --component kernel-um --tools boot --tools qemu";
-    let some = "build --component haproxy --component pause --component cni-plugins";
+    let some = "build --component haproxy";
     for arguments in [vec!["fetch", "--input", &sources], all.split(' ').collect(), some.split(' ').collect()]
     {
         let mut command = Command::new(release.path("slipway"));
