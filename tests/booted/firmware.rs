@@ -24,7 +24,7 @@ const NMI_PANICS: &str = "[system]\nsysctls = { 'kernel.unknown_nmi_panic' = 1 }
 const PANIC: &str = "Kernel panic - not syncing: NMI";
 
 pub fn trials() -> Vec<Trial> {
-    let trials = [
+    vec![
         shared::alone(
             "firmware::a_server_with_old_uefi_a_bmc_and_a_slow_switch_works_and_keeps_its_panic",
             server,
@@ -32,8 +32,7 @@ pub fn trials() -> Vec<Trial> {
         shared::alone("firmware::an_old_disk_is_repaired_and_a_bios_keeps_the_log_of_a_panic", old_disk),
         shared::alone("firmware::the_kernel_can_ask_for_an_orderly_shutdown", orderly_shutdown),
         shared::alone("firmware::updates_for_other_architectures_or_configs_are_refused", updates),
-    ];
-    trials.map(|trial| trial.with_ignored_flag(true)).into()
+    ]
 }
 
 /// Also has the network card of VMware, and gets its config from a CD.

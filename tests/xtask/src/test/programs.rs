@@ -60,6 +60,8 @@ impl Program {
         let mut command = command(&self.path.to_string_lossy(), [""; 0]);
         command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
         command.env("PATH", host_tools::search_path()).env_remove("SLIPWAY");
+        // Tests must not load Debian's snapshot archive, so xtask fetches their sources before.
+        command.env("SLIPWAY_DEBIAN_SNAPSHOT", "off");
         command
     }
 }

@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use super::programs::Group;
 use super::results::Results;
-use super::suites::{Suite, Suites};
+use super::suites::{CHECK, DEFAULT, Suite, Suites};
 use super::{Args, events, pool, tasks};
 use crate::images::{Driver, build_images};
 use crate::release;
@@ -50,6 +50,10 @@ impl<'a> Selection<'a> {
 
     fn build(&self) -> Result<()> {
         let Suite { roles, media, release, .. } = self.suite;
+        if ![CHECK, DEFAULT].contains(&self.name) {
+            // These tests build components of their own.
+            loud(&mut slipway(&["fetch"])?)?;
+        }
         if !roles.is_empty() {
             build_images(
                 &[Driver::Uml, Driver::Qemu],

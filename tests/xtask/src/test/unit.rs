@@ -17,7 +17,8 @@ pub const PROGRAMS: [&str; 9] =
 
 /// Downloads the locked programs that unit tests use. Returns the variables that name them.
 pub fn prepare() -> Result<Vec<(&'static str, PathBuf)>> {
-    loud(&mut slipway(&["fetch", "--tools=erofs", "--tools=boot", "--tools=servers", "--tools=qemu"])?)?;
+    let tools = ["--tools=erofs", "--tools=boot", "--tools=servers", "--tools=qemu", "--tools=go"];
+    loud(slipway(&["fetch"])?.args(tools))?;
     component("ca-certificates")?;
     Ok(vec![("PROMTOOL_ROOT", component("promtool")?), ("HAPROXY_ROOT", component("haproxy")?)])
 }
