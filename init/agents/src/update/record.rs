@@ -55,8 +55,9 @@ mod tests {
     #[test]
     fn records_of_every_release_are_read() {
         for sample in stored_by_releases("state/update/record.toml") {
-            let record: Record = toml::from_str(&std::fs::read_to_string(sample).unwrap()).unwrap();
-            assert!(record.generation > 0 && !record.upgraded_in.is_empty());
+            let text = std::fs::read_to_string(sample).unwrap();
+            let record: Record = toml::from_str(&text).unwrap();
+            assert_eq!(toml::to_string(&record).unwrap(), text);
             assert!(record.failure.unwrap().reason.starts_with("it crashed"));
         }
     }
