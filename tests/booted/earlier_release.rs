@@ -65,9 +65,10 @@ impl Release {
             run(extract.current_dir(cli::root())).context("extracting the release from git's history")?;
         }
         let mut build = Command::new("cargo");
-        build.args(["build", "--package", "slipway", "--target-dir", "target"]).current_dir(&root);
+        // The releases share most crates, and their tests run one after another.
+        build.args(["build", "--package", "slipway", "--target-dir", "../target"]).current_dir(&root);
         run(&mut build).context("building the release")?;
-        Ok(Self { program: root.join("target/debug/slipway"), root })
+        Ok(Self { program: root.join("../target/debug/slipway"), root })
     }
 
     fn slipway(&self, arguments: &[&str]) -> Result<()> {
