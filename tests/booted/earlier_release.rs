@@ -39,6 +39,7 @@ spec:
 "#;
 /// A setting that the first release does not know.
 const SETTING: &str = "\n[kubernetes]\npod-security = \"privileged\"\n";
+const KNOWN_SETTING: &str = "\n[system]\nsysctls = { 'vm.max_map_count' = 1048576 }\n";
 
 pub fn trials() -> Vec<Trial> {
     let trial = |(commit, description)| {
@@ -142,7 +143,8 @@ fn test(commit: &str, description: &str) -> Result<()> {
     let apply =
         || wait::until("the machine uses its config", TIMEOUT, || cli::run(["cluster", "apply", &files]));
 
-    describe(&format!("{description}{SETTING}"))?;
+    let setting = if commit == FIRST { SETTING } else { KNOWN_SETTING };
+    describe(&format!("{description}{setting}"))?;
     if commit == FIRST {
         refused(&["cluster", "apply", &files], "does not know `kubernetes`: upgrade the machine")?;
     } else {
