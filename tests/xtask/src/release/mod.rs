@@ -1,4 +1,4 @@
-//! `cargo xtask release`: the files of a release, in `out/release`.
+//! `cargo xtask release`: the files of a release, in `out/release/VERSION`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     // Before the builds, which take long.
     changelog::check(&fs::read_to_string(root().join(CHANGELOG)).context("reading the changelog")?, VERSION)?;
-    make(&root().join("out/release"), &signature::key(args.no_passphrase)?)
+    make(&root().join("out/release").join(VERSION), &signature::key(args.no_passphrase)?)
 }
 
 /// Where the suite `release` finds its files. `tests/booted/release.rs` has this path, too.
@@ -82,8 +82,8 @@ pub fn test_package() -> Result<()> {
 fn make(destination: &Path, key: &signature::ReleaseKey) -> Result<()> {
     let signer = key.secret.to_str().context("the path of the release key is not UTF-8")?;
     let images = build(signer)?;
-    // An interrupted run leaves the release before, and no part of this one in its place.
-    let release = destination.with_extension("partial");
+    // An interrupted run leaves the files of the last whole one.
+    let release = destination.with_added_extension("partial");
     make_empty(&release)?;
     write_lab(&images, &release.join("slipway.tar.zst"))?;
     package::write(&images, &release)?;
