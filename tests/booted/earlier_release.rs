@@ -140,8 +140,10 @@ fn test(commit: &str, description: &str) -> Result<()> {
     };
 
     // The API server of a busy computer may need longer than the command waits.
-    let apply =
-        || wait::until("the machine uses its config", TIMEOUT, || cli::run(["cluster", "apply", &files]));
+    let apply = || {
+        let attempt = || cli::run(["cluster", "apply", &files]);
+        attempt().inspect_err(|error| println!("the first attempt failed: {error:#}")).or_else(|_| attempt())
+    };
 
     let setting = if commit == FIRST { SETTING } else { KNOWN_SETTING };
     describe(&format!("{description}{setting}"))?;
