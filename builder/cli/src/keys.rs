@@ -11,7 +11,6 @@ use images::fetch;
 use serde_json::json;
 
 use crate::Context;
-use crate::mirror::MirrorArgs;
 
 /// Create keys that sign machine configs and boot loaders, and sign updates
 #[derive(Debug, clap::Args)]
@@ -53,8 +52,6 @@ struct Sign {
 struct SecureBoot {
     /// Directory for the files. Default: ~/.config/slipway/keys
     directory: Option<PathBuf>,
-    #[command(flatten)]
-    mirror: MirrorArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -94,7 +91,7 @@ fn secure_boot(args: SecureBoot, context: &Context) -> Result<()> {
     let directory = args.directory.map_or_else(keys::default_directory, Ok)?;
     let key = SecureBootKey::in_directory(&directory);
     ensure!(!key.exists(), "{} exists: name another directory, or delete it yourself", key.private.display());
-    let tools = fetch::tools(&context.build(args.mirror.options())?, TOOL_SET)?;
+    let tools = fetch::tools(&context.build(context.options())?, TOOL_SET)?;
     std::fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
     SecureBootKey::create(&BootTools::new(tools), &directory)?;
     if context.json {

@@ -43,6 +43,7 @@ pub fn choose(kind: Option<Kind>, qemu: Wanted<'_>, has_uml: bool, context: &Con
     let program = if has_uml { find_present(qemu, context) } else { find(qemu, context) };
     match program.map(with_program) {
         Ok(spec @ DriverSpec::Qemu { accelerator: Accelerator::Kvm, .. }) => Ok(spec),
+        Err(error) if qemu.named.is_some() => Err(error),
         _ => Ok(DriverSpec::Uml {}),
     }
 }

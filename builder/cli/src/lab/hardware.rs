@@ -173,12 +173,12 @@ impl HardwareArgs {
     fn ovmf(&self, program: &QemuProgram) -> Result<[PathBuf; 2]> {
         let Some(directory) = &self.ovmf else { return Ok(program.ovmf(self.secure_boot)?) };
         let directory = std::path::absolute(directory)?;
-        let code =
-            directory.join(if self.secure_boot { "OVMF_CODE_4M.secboot.fd" } else { "OVMF_CODE_4M.fd" });
-        if !code.is_file() {
-            bail!("{} does not exist", code.display());
+        let code = if self.secure_boot { "OVMF_CODE_4M.secboot.fd" } else { "OVMF_CODE_4M.fd" };
+        let files = [code, "OVMF_VARS_4M.fd"].map(|name| directory.join(name));
+        match files.iter().find(|file| !file.is_file()) {
+            Some(missing) => bail!("{} does not exist", missing.display()),
+            None => Ok(files),
         }
-        Ok([code, directory.join("OVMF_VARS_4M.fd")])
     }
 
     fn firmware(&self, program: &QemuProgram, medium: Medium) -> Result<Firmware> {

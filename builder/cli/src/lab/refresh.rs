@@ -30,7 +30,8 @@ impl<'a> Refresh<'a> {
     pub fn plan(out: &'a Path, roles: BTreeSet<String>, labs: &Labs, context: &Context) -> Result<Self> {
         let mut is_in_use = false;
         for lab in labs.list()?.iter().filter(|lab| lab.running) {
-            is_in_use |= UpRecord::find(&labs.dir(&lab.name))?.is_some_and(|record| record.images == out);
+            let record = UpRecord::find(&labs.dir(&lab.name))?;
+            is_in_use |= record.is_some_and(|record| is_same_directory(&record.images, out));
         }
         let inputs = freshness::inputs(context)?;
         let mut refresh = Self { out, inputs, roles: Vec::new(), is_in_use };
@@ -90,5 +91,25 @@ impl<'a> Refresh<'a> {
             signer: None,
             signatures: Signatures::None,
         }))
+    }
+}
+
+/// A symbolic link can give a directory a second path.
+fn is_same_directory(one: &Path, other: &Path) -> bool {
+    one == other || one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_to_the_images_of_a_lab_is_their_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let [out, link, missing] = ["out", "link", "missing"].map(|name| directory.path().join(name));
+        std::fs::create_dir(&out).unwrap();
+        std::os::unix::fs::symlink(&out, &link).unwrap();
+        assert!(is_same_directory(&link, &out));
+        assert!(!is_same_directory(&missing, &out));
     }
 }

@@ -46,7 +46,7 @@ impl Scene {
         succeeded(self.0.run(&["lab", "up", lab, "--topology=single", "--driver=uml", "--no-wait"]))
     }
 
-    /// Boots and stops a lab, and returns what it has printed.
+    /// Boots and stops a lab, and returns its output.
     fn boot(&self) -> String {
         let text = self.up("a");
         succeeded(self.0.run(&["lab", "down", "a"]));
