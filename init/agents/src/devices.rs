@@ -37,7 +37,7 @@ pub fn run() -> Result<(), DevicesError> {
             thread::park();
         }
     };
-    for name in ALWAYS.into_iter().chain(PSTORE) {
+    for name in ALWAYS.into_iter().chain(PSTORE.into_iter().take_while(|_| !has_pstore())) {
         report(modules.load(name).err());
     }
     report(modules.load_drivers());
@@ -62,6 +62,11 @@ pub fn run() -> Result<(), DevicesError> {
         // PID 1 looks for power buttons and watchdogs.
         notifier.ready();
     }
+}
+
+/// The kernel refuses a second backend with an error.
+fn has_pstore() -> bool {
+    std::fs::read_to_string("/sys/module/pstore/parameters/backend").is_ok_and(|name| name.trim() != "(null)")
 }
 
 fn report(errors: impl IntoIterator<Item = ModuleError>) {
