@@ -1,5 +1,6 @@
 //! NetworkPolicies of pods.
 
+use std::net::Ipv6Addr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -59,6 +60,28 @@ pub fn ingress(cluster: &Cluster) -> Result<()> {
     print!("with a policy: {}", latency()?);
     cluster.kubectl(&["delete", "networkpolicy", "echo"])?;
     cluster.kubectl(&["label", "pod", "client", "friend-"]).map(drop)
+}
+
+/// Needs the image `storage:1`.
+pub fn sidecar(cluster: &Cluster) -> Result<()> {
+    cluster.apply(include_str!("sidecar.yaml"))?;
+    let guarded = cluster.pod_ready("guarded", TIMEOUT)?;
+    cluster.pod_ready("stranger", TIMEOUT)?;
+    let address = guarded["status"]["podIP"].as_str().context("the pod has no address")?;
+    let ask = |pod: &[&str], host: &str| {
+        cluster.kubectl(&[&["exec"], pod, &["--", "/http-echo", "get", &format!("http://{host}:8080/")]].concat())
+    };
+    wait::until("the friend reaches the named port", SHORT, || ask(&["friend"], address))?;
+
+    let addresses = cluster.kubectl(&["exec", "guarded", "--", "/usr/bin/cat", "/proc/net/if_inet6"])?;
+    let digits = addresses.split_whitespace().find(|word| word.starts_with("fe80"));
+    let digits = digits.with_context(|| format!("the pod has no link-local address: {addresses}"))?;
+    let link_local = format!("[{}%25eth0]", Ipv6Addr::from(u128::from_str_radix(digits, 16)?));
+    ask(&["guarded", "--container=sidecar"], &link_local)?;
+    for host in [address, &link_local] {
+        ensure!(ask(&["stranger"], host).is_err(), "the stranger reaches {host}");
+    }
+    cluster.kubectl(&["delete", "pod", "guarded", "friend", "stranger"]).map(drop)
 }
 
 fn first_packet(shared: &Shared) -> Result<()> {

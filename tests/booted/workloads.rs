@@ -40,6 +40,7 @@ pub fn trials() -> Vec<Trial> {
     };
     vec![
         trial("a_policy_allows_only_the_pods_that_it_names", policy),
+        trial("a_policy_knows_the_ports_of_sidecars_and_holds_for_link_local_addresses", policies::sidecar),
         trial("bird_learns_the_address_of_a_service_from_both_workers", bgp),
         trial("the_commands_and_objects_of_the_docs_work", documented),
     ]

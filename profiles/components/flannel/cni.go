@@ -7,6 +7,9 @@ import (
 	"path/filepath"
 )
 
+// The bridge of this node's pods.
+const bridge = "cni0"
+
 // cniConfig configures the bridge plugin as flannel's own CNI plugin would.
 func cniConfig(network, subnet string, mtu int) ([]byte, error) {
 	type object = map[string]any
@@ -16,7 +19,7 @@ func cniConfig(network, subnet string, mtu int) ([]byte, error) {
 		"plugins": []object{
 			{
 				"type":             "bridge",
-				"bridge":           "cni0",
+				"bridge":           bridge,
 				"mtu":              mtu,
 				"isDefaultGateway": true,
 				// The node gets another subnet when its Node has been deleted and created again.

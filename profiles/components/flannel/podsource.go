@@ -61,9 +61,15 @@ func trimPod(object any) (any, error) {
 	if !ok {
 		return object, nil
 	}
-	containers := make([]v1.Container, len(pod.Spec.Containers))
-	for i, container := range pod.Spec.Containers {
-		containers[i] = v1.Container{Name: container.Name, Ports: container.Ports}
+	// Upstream's controller looks for named ports only in the ordinary containers.
+	var containers []v1.Container
+	for _, container := range slices.Concat(pod.Spec.Containers, sidecars(pod)) {
+		containers = append(containers, v1.Container{Name: container.Name, Ports: container.Ports})
+	}
+	addresses := pod.Status.PodIPs
+	// The status of an ended pod keeps its address, which another pod may have by now.
+	if pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed {
+		addresses = nil
 	}
 	return &v1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
@@ -78,6 +84,12 @@ func trimPod(object any) (any, error) {
 			HostNetwork: pod.Spec.HostNetwork,
 			Containers:  containers,
 		},
-		Status: v1.PodStatus{Phase: pod.Status.Phase, PodIPs: pod.Status.PodIPs},
+		Status: v1.PodStatus{Phase: pod.Status.Phase, PodIPs: addresses},
 	}, nil
+}
+
+func sidecars(pod *v1.Pod) []v1.Container {
+	return slices.DeleteFunc(slices.Clone(pod.Spec.InitContainers), func(container v1.Container) bool {
+		return container.RestartPolicy == nil || *container.RestartPolicy != v1.ContainerRestartPolicyAlways
+	})
 }

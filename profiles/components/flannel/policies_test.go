@@ -118,3 +118,33 @@ func TestTrimmedPodsKeepLabelsPortsAndAddresses(t *testing.T) {
 		t.Errorf("the pod is %v, %v", got, err)
 	}
 }
+
+func trimmed(t *testing.T, pod *v1.Pod) *v1.Pod {
+	t.Helper()
+	got, err := trimPod(pod)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return got.(*v1.Pod)
+}
+
+func TestEndedPodsHaveNoAddress(t *testing.T) {
+	for phase, want := range map[v1.PodPhase]int{v1.PodPending: 1, v1.PodRunning: 1, v1.PodSucceeded: 0, v1.PodFailed: 0} {
+		job := pod("shop", "job", "w2", "10.0.1.2")
+		job.Status.Phase = phase
+		if got := trimmed(t, job).Status.PodIPs; len(got) != want {
+			t.Errorf("a pod in the phase %s has the addresses %v", phase, got)
+		}
+	}
+}
+
+func TestSidecarsHaveNamedPortsAndOtherInitContainersHaveNone(t *testing.T) {
+	always := v1.ContainerRestartPolicyAlways
+	ports := []v1.ContainerPort{{Name: "metrics", ContainerPort: 9090}}
+	web := pod("shop", "web", "w1", "10.0.0.2")
+	web.Spec.InitContainers = []v1.Container{{Name: "setup", Ports: ports}, {Name: "exporter", Ports: ports, RestartPolicy: &always}}
+	want := []v1.Container{{Name: "exporter", Ports: ports}}
+	if got := trimmed(t, web).Spec.Containers; !reflect.DeepEqual(got, want) {
+		t.Errorf("the containers are %v", got)
+	}
+}

@@ -53,6 +53,8 @@ func writePolicyRules(ctx context.Context, subnet string) error {
 	isUnknown := func(field string) string {
 		return fmt.Sprintf("%s %s %s != @%s %s != @%s", field, subnet, field, openPods, field, isolatedPods)
 	}
+	// Pods have link-local addresses, which no policy knows.
+	rule("forward", fmt.Sprintf("meta nfproto ipv6 iifname %q drop", bridge))
 	rule("forward", "ct state established,related accept")
 	rule("forward", "ip saddr . ip daddr @"+themselves+" accept")
 	rule("forward", isUnknown("ip saddr")+" drop")
