@@ -129,6 +129,9 @@ fn changed(cluster: &Cluster) -> Result<()> {
     let routes = client.reply("s1", &["network"])?["routes"].to_string();
     ensure!(routes.contains("10.32.0.0/24") && !routes.contains("10.31.0.0/24"), "{routes}");
     ensure!(link_with(&client, "s1", ".0/32")?["mtu"] == 7950, "flannel has its old MTU");
+    life::describe(cluster, &description.replace("8000", "8500"))?;
+    life::change(cluster, &["apply"])?;
+    ensure!(link_with(&client, "s1", ".0/32")?["mtu"] == 8450, "flannel has not raised its MTU");
     owner_among(cluster, &SERVERS)?;
     get(cluster, "http://echo/").map(drop)
 }

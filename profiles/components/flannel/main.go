@@ -122,6 +122,11 @@ func run(parent context.Context, o options) error {
 	if err != nil {
 		return err
 	}
+	if config.BackendType == "vxlan" {
+		if err := setTunnelMTU(network.MTU()); err != nil {
+			return err
+		}
+	}
 	lease := network.Lease()
 
 	var rules nftables.NFTablesManager
