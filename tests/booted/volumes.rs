@@ -22,6 +22,9 @@ pub fn trials() -> Vec<Trial> {
     };
     vec![
         trial("a_full_volume_has_the_size_of_its_claim_and_leaves_the_machine_its_space", full_volume),
+        trial("empty_files_use_up_only_the_inodes_of_their_volume", many_files),
+        trial("a_clone_of_a_claim_is_refused", clone),
+        trial("only_privileged_namespaces_mount_an_export_without_a_claim", inline_nfs),
         trial("pods_on_two_workers_write_to_an_nfs_server_that_goes_away", nfs),
         trial("postgresql_keeps_its_rows_after_a_reboot", reboot),
     ]
@@ -48,6 +51,39 @@ fn fill(cluster: &Cluster) -> Result<()> {
     let space: Vec<u64> = space.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
     ensure!(space[0] * space[1] == 64 << 20 && space[2] == 0, "{space:?}");
     Ok(())
+}
+
+fn many_files(cluster: &Cluster) -> Result<()> {
+    // The database needs new files, too, so the files go at once.
+    let script = "mkdir /data/many; n=0; while [ $n -lt 6000 ] && true > /data/many/$n; do n=$((n + 1)); done; echo $n";
+    let created: u32 = shell(cluster, postgres::POD, script)?.trim().parse()?;
+    let elsewhere = shell(cluster, postgres::POD, "true > /scratch/another");
+    shell(cluster, postgres::POD, "rm -r /data/many")?;
+    ensure!((1000..6000).contains(&created), "a volume of 64 MiB took {created} more files");
+    elsewhere.map(drop)
+}
+
+fn clone(cluster: &Cluster) -> Result<()> {
+    cluster.apply(include_str!("clone.yaml"))?;
+    wait::until("the claim says why it has no volume", TIMEOUT, || {
+        let claim = cluster.kubectl(&["describe", "pvc", "clone"])?;
+        ensure!(claim.contains("cannot copy a dataSource") && claim.contains("Pending"), "{claim}");
+        Ok(())
+    })?;
+    cluster.kubectl(&["delete", "pod/clone", "pvc/clone"]).map(drop)
+}
+
+fn inline_nfs(cluster: &Cluster) -> Result<()> {
+    cluster.kubectl(&["create", "namespace", "tenant"])?;
+    let volumes = r#"--overrides={"spec":{"volumes":[{"name":"all","nfs":{"server":"10.96.0.200","path":"/"}}]}}"#;
+    let run = || cluster.kubectl(&["run", "x", "--namespace=tenant", "--image=x", "--dry-run=server", volumes]);
+    wait::until("the cluster's default level allows the pod", TIMEOUT, run)?;
+    cluster.kubectl(&["label", "namespace", "tenant", "pod-security.kubernetes.io/enforce=baseline"])?;
+    wait::until("the pod is refused", TIMEOUT, || {
+        let refusal = run().err().context("it is allowed")?.to_string();
+        ensure!(refusal.contains("use a claim"), "{refusal}");
+        Ok(())
+    })
 }
 
 fn reboot(cluster: &Cluster) -> Result<()> {

@@ -12,8 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Below this part of free space, the kubelet removes images and stops pods (imagefs.available).
-const reservedPercent = 15
+const (
+	// Below this part of free space, the kubelet removes images and stops pods (imagefs.available).
+	evictionPercent = 15
+	// Images and logs can grow by this much beside full volumes.
+	growthPercent = 10
+	growthMax     = 20 << 30
+)
 
 // create makes the directory of a volume, which gets full at size. A directory that an interrupted
 // call has left is completed.
@@ -61,7 +66,7 @@ func remove(path string) error {
 	if v.project == 0 {
 		return nil
 	}
-	return v.quotactl(setQuota, &quota{valid: blockLimits})
+	return v.quotactl(setQuota, &quota{valid: blockLimits | fileLimits})
 }
 
 // limit gives the volume a project, and the project a quota.
@@ -83,7 +88,18 @@ func (v *volume) limit(size int64) error {
 		v.project = wanted.project
 	}
 	blocks := uint64((size + quotaBlock - 1) / quotaBlock)
-	return v.quotactl(setQuota, &quota{hardBlocks: blocks, valid: blockLimits})
+	var disk unix.Statfs_t
+	if err := unix.Fstatfs(int(v.directory.Fd()), &disk); err != nil {
+		return err
+	}
+	files := shareOfInodes(uint64(size), disk.Blocks*uint64(disk.Bsize), disk.Files)
+	return v.quotactl(setQuota, &quota{hardBlocks: blocks, hardFiles: files, valid: blockLimits | fileLimits})
+}
+
+// shareOfInodes gives a volume the same part of the disk's inodes as of its bytes, so the reserve holds for both.
+func shareOfInodes(size, total, inodes uint64) uint64 {
+	// A limit of 0 is no limit.
+	return 1 + size/max(1, total/max(1, inodes))
 }
 
 // checkSpace returns an error if the disk cannot hold all volumes of a directory when they are full.
@@ -124,7 +140,7 @@ func checkSpace(parent string) error {
 
 // missingSpace returns the bytes that a disk lacks for full volumes and the reserve.
 func missingSpace(total, free uint64, quotas []quota) uint64 {
-	needed := total / 100 * reservedPercent
+	needed := total/100*evictionPercent + min(total/100*growthPercent, growthMax)
 	for _, quota := range quotas {
 		if limit := quota.hardBlocks * quotaBlock; limit > quota.usedBytes {
 			needed += limit - quota.usedBytes

@@ -49,7 +49,10 @@ func run(ctx context.Context, args []string) error {
 	}
 	switch *action {
 	case "create":
-		err := create(*path, *size)
+		err := checkClaim(ctx, *path)
+		if err == nil {
+			err = create(*path, *size)
+		}
 		if err != nil {
 			report(ctx, *path, err)
 		}

@@ -34,6 +34,9 @@ func provisionNFS(ctx context.Context, client kubernetes.Interface, export expor
 // Provision implements controller.Provisioner.
 func (e export) Provision(_ context.Context, options controller.ProvisionOptions) (*v1.PersistentVolume, controller.ProvisioningState, error) {
 	claim := options.PVC
+	if err := refuseDataSource(claim); err != nil {
+		return nil, controller.ProvisioningFinished, err
+	}
 	// People look for a claim's files on the server.
 	name := strings.Join([]string{claim.Namespace, claim.Name, options.PVName}, "_")
 	directory := filepath.Join(e.mounted, name)

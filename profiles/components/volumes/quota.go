@@ -18,8 +18,9 @@ const (
 	getQuota     = 0x800007
 	setQuota     = 0x800008
 	projectQuota = 2
-	// Only the limit of a quota is set.
+	// Only the limits of a quota are set.
 	blockLimits = 1
+	fileLimits  = 4
 	quotaBlock  = 1024
 )
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -15,15 +16,43 @@ import (
 func TestFullVolumesLeaveTheReserve(t *testing.T) {
 	const mib = 1 << 20
 	volume := quota{hardBlocks: 100 * 1024, usedBytes: 40 * mib}
-	// 150 MiB are reserved, and the volume may grow by 60 MiB.
-	for free, missing := range map[uint64]uint64{500 * mib: 0, 210 * mib: 0, 209 * mib: mib, 0: 210 * mib} {
+	// 250 MiB are reserved, and the volume may grow by 60 MiB.
+	for free, missing := range map[uint64]uint64{500 * mib: 0, 310 * mib: 0, 309 * mib: mib, 0: 310 * mib} {
 		if got := missingSpace(1000*mib, free, []quota{volume}); got != missing {
 			t.Errorf("with %d MiB free, %d bytes are missing instead of %d", free/mib, got, missing)
 		}
 	}
 	grown := quota{hardBlocks: 1024, usedBytes: 40 * mib}
-	if got := missingSpace(1000*mib, 150*mib, []quota{grown}); got != 0 {
+	if got := missingSpace(1000*mib, 250*mib, []quota{grown}); got != 0 {
 		t.Errorf("a volume above its limit needs %d more bytes", got)
+	}
+}
+
+func TestALargeDiskKeepsAtMost20GiBForGrowth(t *testing.T) {
+	const gib = 1 << 30
+	if got := missingSpace(4000*gib, 619*gib, nil); got != gib {
+		t.Errorf("%d bytes are missing", got)
+	}
+}
+
+func TestVolumesGetTheirShareOfInodes(t *testing.T) {
+	for size, want := range map[uint64]uint64{1: 1, 16 << 20: 1025, 4 << 30: 1<<18 + 1} {
+		if got := shareOfInodes(size, 8<<30, 1<<19); got != want {
+			t.Errorf("a volume of %d bytes has %d inodes instead of %d", size, got, want)
+		}
+	}
+}
+
+func TestAClaimWithADataSourceGetsNoEmptyVolume(t *testing.T) {
+	export := export{mounted: t.TempDir()}
+	for _, spec := range []v1.PersistentVolumeClaimSpec{
+		{DataSource: &v1.TypedLocalObjectReference{Name: "original"}},
+		{DataSourceRef: &v1.TypedObjectReference{Name: "original"}},
+	} {
+		options := controller.ProvisionOptions{PVC: &v1.PersistentVolumeClaim{Spec: spec}}
+		if _, _, err := export.Provision(context.Background(), options); !errors.Is(err, errDataSource) {
+			t.Errorf("the error is %v", err)
+		}
 	}
 }
 
