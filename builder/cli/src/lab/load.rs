@@ -55,7 +55,8 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
         before.restore(&store)?;
         return Err(error);
     }
-    let names: Vec<&str> = loaded.iter().flat_map(|name| names_in_pods(name)).collect();
+    let names: Vec<String> = loaded.iter().flat_map(|name| names_in_pods(name)).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let task = context.progress.task("pull", "on all nodes", Amount::Steps(names.len() as u64));
     for (number, batch) in names.chunks(PULLS_PER_POD).enumerate() {
         pull(&dir, number, batch).with_context(|| format!("pulling {} on all nodes", batch.join(", ")))?;
@@ -94,9 +95,10 @@ fn check_room(dir: &LabDir, needed: u64) -> Result<()> {
 }
 
 /// The names that pods may use for an image. The kubelet remembers for each of them that all pods may use the image.
-fn names_in_pods(name: &str) -> impl Iterator<Item = &str> {
+fn names_in_pods(name: &str) -> Vec<String> {
     let short = ["docker.io/", "docker.io/library/"].into_iter().filter_map(|host| name.strip_prefix(host));
-    std::iter::once(name).chain(short)
+    let without_library = name.strip_prefix("docker.io/library/").map(|rest| format!("docker.io/{rest}"));
+    std::iter::once(name).chain(short).map(str::to_owned).chain(without_library).collect()
 }
 
 /// Has every node pull the images from the lab's registry, so that pods can use them with any pull policy. The images are
@@ -182,8 +184,8 @@ mod tests {
 
     #[test]
     fn pods_may_use_the_short_names_of_images() {
-        let names = |name| names_in_pods(name).collect::<Vec<_>>();
-        assert_eq!(names("docker.io/library/web:1"), ["docker.io/library/web:1", "library/web:1", "web:1"]);
+        let names = names_in_pods;
+        assert_eq!(names("docker.io/library/web:1"), ["docker.io/library/web:1", "library/web:1", "web:1", "docker.io/web:1"]);
         assert_eq!(names("docker.io/me/web:1"), ["docker.io/me/web:1", "me/web:1"]);
         assert_eq!(names("registry.example/web:1"), ["registry.example/web:1"]);
     }

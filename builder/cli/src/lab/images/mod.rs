@@ -94,16 +94,19 @@ impl ImageStore {
 
 /// The full name of an image, by which containerd requests it: `app` is `docker.io/library/app:latest`.
 fn full_name(name: &str) -> Result<String> {
+    const DOCKER_HUB: &str = "docker.io";
     ensure!(!name.contains('@') && !name.is_empty(), "{name:?} is not an image name with a tag");
     let (repository, tag) = match name.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => (repository, tag),
         _ => (name, "latest"),
     };
-    Ok(match repository.split_once('/') {
-        Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => format!("{repository}:{tag}"),
-        Some(_) => format!("docker.io/{repository}:{tag}"),
-        None => format!("docker.io/library/{repository}:{tag}"),
-    })
+    let (host, path) = match repository.split_once('/') {
+        Some(("index.docker.io", path)) => (DOCKER_HUB, path),
+        Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
+        _ => (DOCKER_HUB, repository),
+    };
+    let library = if host == DOCKER_HUB && !path.contains('/') { "library/" } else { "" };
+    Ok(format!("{host}/{library}{path}:{tag}"))
 }
 
 #[cfg(test)]
@@ -114,6 +117,8 @@ mod tests {
     fn short_names_are_completed_as_containerd_does() {
         for (short, full) in [
             ("app", "docker.io/library/app:latest"),
+            ("docker.io/traefik:v3", "docker.io/library/traefik:v3"),
+            ("index.docker.io/me/app:1", "docker.io/me/app:1"),
             ("me/app:1", "docker.io/me/app:1"),
             ("localhost/app:1", "localhost/app:1"),
             ("registry.k8s.io/pause:3.10", "registry.k8s.io/pause:3.10"),
