@@ -18,12 +18,20 @@ pub(super) fn check(
     errors: &mut Diagnostics<'_>,
 ) {
     let ranges = metallb.and_then(|settings| settings.get("addresses")).and_then(toml::Value::as_array);
+    let subnets = [(plan.network.pods, "pods"), (plan.network.services, "Services")].map(|(subnet, owner)| {
+        (IpAddr::V4(subnet.network()), IpAddr::V4(subnet.broadcast()), format!("{subnet}, the subnet of {owner}"))
+    });
+    let mut taken = Vec::from(subnets);
     for range in ranges.into_iter().flatten().filter_map(toml::Value::as_str) {
         let Some((first, last)) = ends(range) else {
             let message = format!("{range:?} is not a range such as 10.0.0.240-10.0.0.250 or 10.0.0.240/28");
             errors.add(SETTING, message);
             continue;
         };
+        for (.., other) in taken.iter().filter(|(start, end, _)| first <= *end && *start <= last) {
+            errors.add(SETTING, format!("{range} overlaps {other}"));
+        }
+        taken.push((first, last, range.to_owned()));
         let machines =
             plan.machines.iter().map(|machine| (machine.address, format!("machine {}", machine.name)));
         let gateway = plan
@@ -69,6 +77,10 @@ mod tests {
         }
         assert!(errors("10.77.0.13-10.77.0.20").contains("10.77.0.13, the address of machine w1"));
         assert!(errors("10.77.0.0/29").contains("10.77.0.1, the address of the gateway"));
+        assert!(errors("10.244.3.0/24").contains("overlaps 10.244.0.0/16, the subnet of pods"));
+        assert!(errors("10.95.255.0-10.96.0.0").contains("the subnet of Services"));
+        let two = errors("10.77.0.240/28\", \"10.77.0.230-10.77.0.240");
+        assert!(two.contains("10.77.0.230-10.77.0.240 overlaps 10.77.0.240/28"), "{two}");
         for bad in ["10.77.0.240-250", "10.77.0.250-10.77.0.240", "10.77.0.240", "fd00::1-10.0.0.1"] {
             assert!(errors(bad).contains("is not a range"), "{bad}");
         }
