@@ -1,5 +1,6 @@
 //! A small client for this machine's own API server: HTTP/1.1 over TLS, one connection.
 
+use std::fmt::Write as _;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -13,7 +14,8 @@ use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -36,6 +38,7 @@ pub(super) const FIELD_MANAGER: &str = "slipway";
 const JSON: &str = "application/json";
 /// A list without the objects' spec and status.
 const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+const OBJECT_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 /// A list as `kubectl get` prints it: a short row per object.
 const TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
 
@@ -55,6 +58,26 @@ pub enum ApiError {
     Malformed { request: String, why: String },
     #[error("{request}: {status}: {message}")]
     Refused { request: String, status: StatusCode, message: String },
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Metadata {
+    pub uid: String,
+    pub resource_version: String,
+    pub managed_fields: Vec<ManagedFields>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ManagedFields {
+    pub manager: String,
+}
+
+impl Metadata {
+    pub(super) fn of(object: &Value) -> Self {
+        object.get("metadata").and_then(|metadata| Self::deserialize(metadata).ok()).unwrap_or_default()
+    }
 }
 
 #[derive(Debug)]
@@ -98,6 +121,15 @@ impl Api {
         self.request(Method::GET, path, None, JSON).await
     }
 
+    /// Gets an object, if it exists.
+    pub(super) async fn find(&mut self, path: &str) -> Result<Option<Value>, ApiError> {
+        existing(self.get(path).await)
+    }
+
+    pub(super) async fn find_metadata(&mut self, path: &str) -> Result<Option<Metadata>, ApiError> {
+        existing(self.request(Method::GET, path, None, OBJECT_METADATA).await.map(|found| Metadata::of(&found)))
+    }
+
     /// Gets a list with the metadata of its objects only.
     pub(super) async fn get_metadata(&mut self, path: &str) -> Result<Value, ApiError> {
         self.request(Method::GET, path, None, METADATA).await
@@ -126,7 +158,7 @@ impl Api {
     }
 
     /// Creates or updates an object by server-side apply.
-    pub(super) async fn apply(&mut self, object: &Object) -> Result<(), ApiError> {
+    pub(super) async fn apply(&mut self, object: &Object) -> Result<Metadata, ApiError> {
         let Some(field) = object.editable else {
             return self.apply_body(&object.path, &object.body, true).await;
         };
@@ -143,8 +175,14 @@ impl Api {
 
     /// Applies an object. Returns the reason if the API server refuses it.
     pub(super) async fn offer(&mut self, object: &Object) -> Result<Option<String>, ApiError> {
-        let error = match self.apply(object).await {
-            Ok(()) => return Ok(None),
+        let outcome = self.apply(object).await;
+        Ok(self.tolerate(outcome).await?.err().map(|error| error.to_string()))
+    }
+
+    /// Separates the refusal of one request, which is the inner error, from a failure of the connection.
+    pub(super) async fn tolerate<T>(&mut self, outcome: Result<T, ApiError>) -> Result<Result<T, ApiError>, ApiError> {
+        let error = match outcome {
+            Ok(value) => return Ok(Ok(value)),
             // The API server waits for a webhook. The connection cannot be used again.
             Err(error @ ApiError::Timeout(_)) => {
                 *self = Self::connect().await?;
@@ -154,13 +192,13 @@ impl Api {
             Err(error) => return Err(error),
         };
         tracing::warn!(%error, "refused");
-        Ok(Some(error.to_string()))
+        Ok(Err(error))
     }
 
-    async fn apply_body(&mut self, path: &str, body: &Value, force: bool) -> Result<(), ApiError> {
+    async fn apply_body(&mut self, path: &str, body: &Value, force: bool) -> Result<Metadata, ApiError> {
         let path = format!("{path}?fieldManager={FIELD_MANAGER}&force={force}");
         let body = ("application/apply-patch+yaml", body);
-        self.request(Method::PATCH, &path, Some(body), JSON).await.map(drop)
+        self.request(Method::PATCH, &path, Some(body), JSON).await.map(|object| Metadata::of(&object))
     }
 
     /// Applies a merge patch to an existing object.
@@ -176,6 +214,12 @@ impl Api {
 
     pub(super) async fn delete(&mut self, path: &str) -> Result<(), ApiError> {
         self.request(Method::DELETE, path, None, JSON).await.map(drop)
+    }
+
+    /// Deletes the object with this UID and its dependents, but no other one of its name.
+    pub(super) async fn delete_exactly(&mut self, path: &str, uid: &str) -> Result<(), ApiError> {
+        let options = json!({ "preconditions": { "uid": uid }, "propagationPolicy": "Background" });
+        existing(self.request(Method::DELETE, path, Some((JSON, &options)), JSON).await).map(drop)
     }
 
     /// Uses the connection to watch a collection.
@@ -247,7 +291,7 @@ impl Api {
         let mut bytes = Bytes::new();
         if let Some((kind, value)) = body {
             builder = builder.header(CONTENT_TYPE, kind);
-            bytes = Bytes::from(value.to_string());
+            bytes = Bytes::from(json_for_yaml(value));
         }
         let message = builder
             .body(Full::new(bytes))
@@ -255,6 +299,28 @@ impl Api {
         self.sender.ready().await.map_err(failed)?;
         self.sender.send_request(message).await.map_err(failed)
     }
+}
+
+fn existing<T>(outcome: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
+    match outcome {
+        Err(ApiError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+/// The API server reads an applied object as YAML, which refuses or changes some characters that JSON allows.
+fn json_for_yaml(value: &Value) -> String {
+    let mut text = String::new();
+    for character in value.to_string().chars() {
+        match character {
+            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+                // Writing to a String cannot fail.
+                let _ = write!(text, "\\u{:04x}", u32::from(character));
+            }
+            _ => text.push(character),
+        }
+    }
+    text
 }
 
 /// Reads a response to its end even if it is too long, because the connection is used again.
@@ -302,7 +368,6 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use machine_config::Part;
-    use serde_json::json;
 
     use super::super::fake::with_api;
     use super::super::objects;
@@ -338,6 +403,11 @@ mod tests {
             "{written}"
         );
         assert!(applied(".data.fallback")["data"]["Corefile"].is_string());
+    }
+
+    #[test]
+    fn characters_that_yaml_refuses_are_escaped() {
+        assert_eq!(json_for_yaml(&json!("\u{7f}\u{85}ä😀")), r#""\u007f\u0085ä😀""#);
     }
 
     #[test]

@@ -15,8 +15,10 @@ mod extras;
 mod fake;
 mod joining;
 mod labels;
+mod nfs_policy;
 mod objects;
 mod task;
+mod wanted;
 
 pub use client::ApiError;
 pub use task::{ClusterAgentError, run};

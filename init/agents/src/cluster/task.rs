@@ -1,6 +1,6 @@
 //! Applies the cluster's objects and labels nodes, in sessions of ten minutes.
 //!
-//! Each session starts by applying all objects, which corrects drift, and uses the current certificate. Objects that the
+//! Each session starts by applying the base objects, which corrects drift, and uses the current certificate. Objects that the
 //! API server refuses are reported, and do not hold up the others.
 
 use std::cell::RefCell;
@@ -82,7 +82,7 @@ struct Upkeep<'a> {
 impl<'a> Upkeep<'a> {
     fn new(config: MachineConfig, plane: ControlPlaneConfig, notifier: &'a RefCell<Notifier>) -> Self {
         let refusals = Vec::new();
-        let extras = Extras::new(&config.header, &plane);
+        let extras = Extras::new(&config, &plane);
         Self {
             config,
             plane,
@@ -117,12 +117,14 @@ impl<'a> Upkeep<'a> {
     async fn session(&mut self, last_success: &mut Instant) -> Result<(), ApiError> {
         let started = Instant::now();
         self.refusals.clear();
-        let objects = objects::all(&self.config, &self.plane, &resolvers());
+        let mut objects = objects::all(&self.config, &self.plane, &resolvers());
+        self.extras.change_base(&mut objects);
         let mut api = self.apply(&objects, Api::connect().await?).await?;
         let refused = self.refusals.len();
         tracing::info!(objects = objects.len(), refused, took_ms = started.elapsed().as_millis(), "applied");
         self.notifier.borrow().ready();
-        self.refusals.extend(self.extras.apply(&mut api).await?);
+        let outcome = self.extras.apply(&mut api).await.map(|refusals| self.refusals.extend(refusals));
+        self.keep_refusal(outcome)?;
         let outcome = self.delete_old_tokens(&mut api).await;
         self.keep_refusal(outcome)?;
         let outcome = extension::drop_old_cas(&mut api, &self.plane).await;

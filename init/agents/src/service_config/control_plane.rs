@@ -361,9 +361,17 @@ fn authentication(oidc: Option<&Oidc>) -> Value {
     })
 }
 
+fn admission(config: &MachineConfig) -> Value {
+    json!({
+        "apiVersion": "apiserver.config.k8s.io/v1",
+        "kind": "AdmissionConfiguration",
+        "plugins": [{ "name": "PodSecurity", "configuration": pod_security(config) }],
+    })
+}
+
 /// Enforces a Pod Security Standard in namespaces without a level of their own. `kubectl apply` warns of a Deployment
 /// whose pods will be refused, and of no other.
-fn admission(config: &MachineConfig) -> Value {
+pub(crate) fn pod_security(config: &MachineConfig) -> Value {
     let level = config.cluster.kubernetes.pod_security;
     let own = json!({
         "apiVersion": "pod-security.admission.config.k8s.io/v1",
@@ -382,9 +390,5 @@ fn admission(config: &MachineConfig) -> Value {
     {
         exempt.push("kube-system".into());
     }
-    json!({
-        "apiVersion": "apiserver.config.k8s.io/v1",
-        "kind": "AdmissionConfiguration",
-        "plugins": [{ "name": "PodSecurity", "configuration": settings }],
-    })
+    settings
 }

@@ -39,9 +39,10 @@ pub use apply::ApplyError;
 pub(crate) use apply::{restart_affected, write, write_all};
 pub use certificate_spec::Issuer;
 pub(crate) use certificate_spec::{ADMIN_LIFETIME, CertificateSpec, ORDINARY_LIFETIME};
-pub(crate) use control_plane::encryption;
+pub(crate) use control_plane::{encryption, pod_security};
 pub(crate) use kubelet_state::{KubeletState, NodeIdentity, certificate_directory};
 pub(crate) use node::{KUBELET_KUBECONFIG, NODE_PAIR};
+pub(crate) use overrides::merge;
 
 /// Who may read a file besides the agent that writes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -43,7 +43,7 @@ pub(super) fn merged(config: &MachineConfig, name: &str, mut own: Value) -> Valu
     own
 }
 
-fn merge(own: &mut Value, other: Value) {
+pub(crate) fn merge(own: &mut Value, other: Value) {
     match (own, other) {
         (Value::Object(own), Value::Object(other)) => {
             other.into_iter().for_each(|(key, value)| merge(own.entry(key).or_insert(Value::Null), value));
@@ -62,7 +62,7 @@ mod tests {
 
     /// Slipway's values for these are only defaults. docs/settings.md lists them.
     const DEFAULTS: &str = "--enable-admission-plugins --audit-log-maxage --audit-log-maxbackup --audit-log-maxsize \
-        --goaway-chance --controllers --kube-api-qps --kube-api-burst kubeReserved maxPods podPidsLimit seccompDefault \
+        --goaway-chance --controllers --kube-api-qps --kube-api-burst kubeReserved mergeDefaultEvictionSettings maxPods podPidsLimit seccompDefault \
         streamingConnectionIdleTimeout containerLogMaxSize containerLogMaxFiles clientConnection leaderElection";
 
     fn file(config: &MachineConfig, name: &str) -> super::super::File {
