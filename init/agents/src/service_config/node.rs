@@ -185,6 +185,8 @@ fn kubelet(config: &MachineConfig, node: &Node<'_>) -> Value {
         "cgroupRoot": "/",
         "enforceNodeAllocatable": ["pods"],
         "kubeReserved": reserved(&parts, max_pods, node.memory_mib),
+        // Otherwise, a limit for one signal turns the others off.
+        "mergeDefaultEvictionSettings": true,
         "maxPods": max_pods,
         "clusterDNS": [config.cluster.dns_service_address()],
         "clusterDomain": config.cluster.domain,
