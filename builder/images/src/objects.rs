@@ -1,6 +1,9 @@
 //! Reads Kubernetes objects from YAML or JSON, as `kubectl apply` does.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value};
+use serde_saphyr::DuplicateKeyPolicy;
 
 /// Fields that only the API server writes. `kubectl get -o yaml` prints them.
 const OF_THE_SERVER: [&str; 6] =
@@ -18,7 +21,11 @@ pub fn parse(text: &str) -> Result<Vec<Value>, String> {
 /// Returns the documents as they are.
 pub fn documents(text: &str) -> Result<Vec<Value>, String> {
     // YAML 1.1, as in Kubernetes: `0644` is a number in octal notation, and `yes` is true.
-    let options = serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
+    let options = serde_saphyr::options! {
+        legacy_octal_numbers: true,
+        duplicate_keys: DuplicateKeyPolicy::LastWins,
+        with_snippet: false,
+    };
     serde_saphyr::from_multiple_with_options(text, options).map_err(|error| error.to_string())
 }
 
@@ -43,12 +50,48 @@ fn add(mut object: Value, objects: &mut Vec<Value>) -> Result<(), String> {
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         remove_fields_of_the_server(metadata);
     }
+    remove_repeated_variables(&mut object).map_err(|why| format!("object {}, a {kind}, {why}", objects.len() + 1))?;
     objects.push(object);
     Ok(())
 }
 
 fn remove_fields_of_the_server(metadata: &mut Map<String, Value>) {
     metadata.retain(|field, _| !OF_THE_SERVER.contains(&field.as_str()));
+}
+
+/// Keeps the last of a container's variables with one name, which is the one that counts. Server-side apply refuses two.
+fn remove_repeated_variables(value: &mut Value) -> Result<(), String> {
+    let Value::Object(fields) = value else { return Ok(()) };
+    for (key, field) in fields {
+        match (key.as_str(), field) {
+            ("containers" | "initContainers", Value::Array(containers)) => {
+                let mut lists = containers.iter_mut().filter_map(|container| container.get_mut("env")?.as_array_mut());
+                lists.try_for_each(keep_last)?;
+            }
+            (_, field) => remove_repeated_variables(field)?,
+        }
+    }
+    Ok(())
+}
+
+fn keep_last(variables: &mut Vec<Value>) -> Result<(), String> {
+    let (mut later, mut referred) = (BTreeSet::new(), BTreeSet::new());
+    let mut kept = Vec::new();
+    for variable in std::mem::take(variables).into_iter().rev() {
+        if let Some(name) = variable["name"].as_str() {
+            if referred.remove(name) && later.contains(name) {
+                return Err(format!("sets {name} twice in `env`, and uses the first value: rename the first one"));
+            }
+            if !later.insert(name.to_owned()) {
+                continue;
+            }
+        }
+        let references = variable["value"].as_str().unwrap_or_default().split("$(").skip(1);
+        referred.extend(references.filter_map(|rest| Some(rest.split_once(')')?.0.to_owned())));
+        kept.push(variable);
+    }
+    variables.extend(kept.into_iter().rev());
+    Ok(())
 }
 
 #[cfg(test)]
@@ -96,7 +139,23 @@ items:
     }
 
     #[test]
+    fn the_last_of_two_keys_or_variables_counts() {
+        let pod = |env: &str| {
+            let spec = format!("spec: {{template: {{containers: [{{env: {env}}}]}}}}");
+            parse(&format!("apiVersion: v1\nkind: Job\nmetadata: {{name: a, name: b}}\n{spec}"))
+        };
+        let objects = pod("[{name: A, value: x}, {name: A, value: z}, {name: B, value: $(A)}]").unwrap();
+        assert_eq!(objects[0]["metadata"]["name"], "b");
+        let env = json!([{ "name": "A", "value": "z" }, { "name": "B", "value": "$(A)" }]);
+        assert_eq!(objects[0]["spec"]["template"]["containers"][0]["env"], env);
+        let error = pod("[{name: PATH, value: a}, {name: PATH, value: '$(PATH):b'}]").unwrap_err();
+        assert!(error.starts_with("object 1, a Job, sets PATH twice"), "{error}");
+    }
+
+    #[test]
     fn errors_name_the_place() {
+        let huge = parse("a: 1\nhash: 1e400\n").unwrap_err();
+        assert!(huge.contains("1e400") && huge.contains("line 2"), "{huge}");
         let error = |text: &str| parse(text).unwrap_err();
         assert!(error("a: 1\n b: 2\n").contains("line 2"), "{}", error("a: 1\n b: 2\n"));
         assert_eq!(error("a: 1"), "object 1 has no `apiVersion` or `kind`");
