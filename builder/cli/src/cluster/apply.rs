@@ -20,10 +20,16 @@ pub struct Args {
     /// Remove the config and all data of machines that leave, before they shut down. Default: their disks keep everything
     #[arg(long)]
     reset: bool,
+    /// Undo changes that another copy of the directory has made. Default: refuse if the directory is behind the cluster
+    #[arg(long, conflicts_with = "dry_run")]
+    overwrite: bool,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     change(&args.cluster, context, async |cluster| {
+        if args.overwrite {
+            cluster.overwrite().await?;
+        }
         let configs = cluster.edited(args.reset)?;
         let changes = cluster.changes(&configs)?;
         if !context.json {
@@ -32,7 +38,11 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             let change = |(change, machines)| json!({ "change": change, "machines": machines });
             println!("{}", changes.iter().map(change).collect::<Value>());
         }
-        if args.dry_run { Ok(()) } else { cluster.apply(configs).await }
+        if !args.dry_run {
+            cluster.apply(configs).await?;
+            cluster.check_objects().await?;
+        }
+        Ok(())
     })
 }
 

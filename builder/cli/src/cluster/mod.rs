@@ -111,6 +111,15 @@ fn change(
     context: &Context,
     run: impl AsyncFnOnce(&mut Cluster<'_>) -> Result<()>,
 ) -> Result<()> {
+    change_with(args, context, |around| Cluster::load(&args.directory, args.key.as_deref(), around), run)
+}
+
+fn change_with(
+    args: &ClusterArgs,
+    context: &Context,
+    load: impl FnOnce(Surroundings<'_>) -> Result<Cluster<'_>>,
+    run: impl AsyncFnOnce(&mut Cluster<'_>) -> Result<()>,
+) -> Result<()> {
     let outcomes = RefCell::new(Vec::new());
     let report = |machine: &str, outcome: Result<String, String>| match (outcome, context.json) {
         (Ok(text), true) => outcomes.borrow_mut().push(json!({ "machine": machine, "outcome": text })),
@@ -124,7 +133,7 @@ fn change(
         progress: &context.progress,
         report: &report,
     };
-    let mut cluster = Cluster::load(&args.directory, args.key.as_deref(), around)?;
+    let mut cluster = load(around)?;
     let outcome = runtime()?.block_on(run(&mut cluster));
     let outcomes = outcomes.take();
     if !outcomes.is_empty() {

@@ -20,8 +20,9 @@ type Alarms = BTreeMap<String, Vec<Alarm>>;
 /// Asks the Kubernetes API while machines reply. Returns a function that adds a Node's problems to its machine's status.
 pub(super) fn request(args: &TargetArgs) -> Result<impl Fn(&mut Status) + use<>> {
     let (sender, receiver) = mpsc::channel();
-    // Users without a kubeconfig have access to the node API only.
-    if let Ok(api) = args.kubernetes() {
+    // This error ends the command, so it needs no warning.
+    args.directory()?;
+    if let Ok(Some(api)) = args.find_kubernetes().inspect_err(warn) {
         let limit = args.connect_timeout();
         runtime()?.spawn(async move {
             let nodes =

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use fleet::node::ApiRequest;
 use fleet::rollout::reboot::reboot;
-use fleet::rollout::{Failure, Goal, Report};
+use fleet::rollout::{Failure, Goal, Guard, Report};
 use node_api::Verb;
 use node_api::reply::Accepted;
 use node_api::request::EndRequest;
 use serde_json::{Value, json};
 
+use super::force::ForceArg;
 use super::show::{self, duration};
 use super::style::Severity;
 use super::table::Cell;
@@ -27,6 +28,8 @@ pub struct Args {
     /// Kill services instead of stopping them
     #[arg(long)]
     now: bool,
+    #[command(flatten)]
+    force: ForceArg,
     #[command(flatten)]
     target: ChangeArgs,
 }
@@ -54,8 +57,12 @@ impl Args {
 
 /// All machines at once, and without waiting for them.
 pub(super) fn run(args: &Args, verb: Verb, context: &Context) -> Result<()> {
+    let selected = args.target.target()?;
+    if !args.target.is_all() && args.force.guard() == Guard::Quorum {
+        runtime()?.block_on(selected.fleet(context)?.refuse_needed(&selected.names()))?;
+    }
     let request = ApiRequest::new(verb).with_body(&args.request())?;
-    show::table::<Accepted>(args.target.target()?, context, &request, &["OUTCOME"], |accepted| {
+    show::table::<Accepted>(selected, context, &request, &["OUTCOME"], |accepted| {
         let outcome = if accepted.changes { "shutting down" } else { "already shutting down" };
         vec![vec![Cell::new(outcome, Severity::Good)]]
     })

@@ -6,6 +6,7 @@ use node_api::Verb;
 use node_api::reply::{Stage, Status};
 
 use super::conditions;
+use super::drift::Serials;
 use super::show::{self, bytes, duration};
 use super::style::Severity;
 use super::table::Cell;
@@ -26,15 +27,19 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     if context.json {
         return show::json(&args.target, &args.target.load()?, &request, add_conditions);
     }
+    let serials = Serials::read(&args.target.directory()?).unwrap_or_else(|error| {
+        tracing::warn!("configs are not compared with the cluster's directory: {error:#}");
+        Serials::default()
+    });
     show::table::<Status>(&args.target, context, &request, &HEAD, |status| {
         let mut status = status.clone();
         add_conditions(&mut status);
-        vec![row(&status)]
+        vec![row(&status, &serials)]
     })
 }
 
 /// A machine's row, without its name.
-fn row(status: &Status) -> Vec<Cell> {
+fn row(status: &Status, serials: &Serials) -> Vec<Cell> {
     let services = format!("{} of {}", status.services_good, status.services_wanted);
     let all_good = status.services_good == status.services_wanted;
     let used = status.memory.total_bytes.saturating_sub(status.memory.available_bytes);
@@ -43,6 +48,11 @@ fn row(status: &Status) -> Vec<Cell> {
         None if all_good => "".into(),
         None => Cell::new(format!("waiting for {}", status.waiting_for.join(", ")), Severity::Busy),
     };
+    let config = match status.config_serial.map(|serial| (serial, serials.remark(&status.machine, serial))) {
+        Some((serial, Some(remark))) => Cell::new(format!("serial {serial}; {remark}"), Severity::Busy),
+        Some((serial, None)) => format!("serial {serial}").into(),
+        None => "".into(),
+    };
     vec![
         status.role.as_str().into(),
         stage(status.stage),
@@ -50,7 +60,7 @@ fn row(status: &Status) -> Vec<Cell> {
         Cell::new(services, if all_good { Severity::Good } else { Severity::Busy }),
         format!("{} of {}", bytes(used), bytes(status.memory.total_bytes)).into(),
         format!("{:.2}", status.load[0]).into(),
-        status.config_serial.map_or_else(String::new, |serial| format!("serial {serial}")).into(),
+        config,
         problem,
     ]
 }

@@ -123,12 +123,22 @@ impl TargetArgs {
         Kubernetes::load(&cluster, &site)
     }
 
+    /// Like [`Self::kubernetes`]. Users without a kubeconfig have access to the node API only.
+    pub(super) fn find_kubernetes(&self) -> Result<Option<Kubernetes>> {
+        let (cluster, site) = self.find_cluster()?;
+        Kubernetes::find(&cluster, &site)
+    }
+
+    pub(super) fn directory(&self) -> Result<PathBuf> {
+        Ok(self.find_cluster()?.0)
+    }
+
     /// The whole cluster, for changes of its machines.
     pub(super) fn fleet(&self, context: &Context) -> Result<Fleet> {
         Ok(Fleet {
             target: self.load_all()?,
             roles: context.catalog()?.roles,
-            api: self.kubernetes().ok(),
+            api: self.find_kubernetes()?,
             operator: operator()?,
             new: BTreeSet::new(),
             progress: context.progress.clone(),

@@ -1,17 +1,17 @@
 //! `slipway upgrade` and `slipway rollback`.
 
 use std::path::PathBuf;
-use std::slice;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet::node::{ApiRequest, Machine};
 use fleet::rollout::upgrade::{self, MachineUpgrade};
-use fleet::rollout::{Fleet, Lock};
+use fleet::rollout::{Fleet, Guard};
 use images::bundle::Bundle;
 use node_api::Verb;
 use node_api::reply::{Upgrade, UpgradePhase};
 use serde_json::json;
 
+use super::force::ForceArg;
 use super::show::{self, bytes};
 use super::style::Severity;
 use super::table::Cell;
@@ -34,11 +34,15 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["bundles", "dry_run"])]
     status: bool,
     #[command(flatten)]
+    force: ForceArg,
+    #[command(flatten)]
     target: ChangeArgs,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct RollbackArgs {
+    #[command(flatten)]
+    force: ForceArg,
     #[command(flatten)]
     target: ChangeArgs,
 }
@@ -60,7 +64,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             bundle.with_context(|| format!("{name} has the role {}: name its update", machine.role))?;
         let outcome = match args.dry_run {
             true => runtime()?.block_on(check(MachineUpgrade { fleet: &fleet, machine: &machine, bundle })),
-            false => runtime()?.block_on(self::upgrade(&mut fleet, &machine, bundle)),
+            false => runtime()?.block_on(self::upgrade(&mut fleet, &machine, bundle, args.force.guard())),
         };
         report(&machine, &outcome.with_context(|| format!("upgrading {name}"))?, context)?;
     }
@@ -84,21 +88,10 @@ async fn check(upgrade: MachineUpgrade<'_>) -> Result<String> {
     })
 }
 
-/// A single machine is upgraded in any state of the cluster, also to repair it.
-async fn upgrade(fleet: &mut Fleet, machine: &Machine, bundle: &Bundle) -> Result<String> {
+async fn upgrade(fleet: &mut Fleet, machine: &Machine, bundle: &Bundle, guard: Guard) -> Result<String> {
     fleet.check_api().await;
     let upgrade = MachineUpgrade { fleet, machine, bundle };
-    let upgraded = match &fleet.api {
-        None => upgrade.run().await,
-        Some(api) => {
-            let locked = async |lock: &Lock, _: &[String]| {
-                lock.record(slice::from_ref(&machine.name)).await?;
-                upgrade.run().await
-            };
-            Lock::hold(api, fleet.operator.clone(), &fleet.progress, locked).await
-        }
-    };
-    Ok(format!("runs version {}", upgraded?.to))
+    Ok(format!("runs version {}", fleet.change_one(machine, guard, upgrade.run()).await?.to))
 }
 
 fn status(args: &Args, context: &Context) -> Result<()> {
@@ -130,11 +123,13 @@ pub(super) fn roll_back(args: &RollbackArgs, context: &Context) -> Result<()> {
         "only single machines can go back: sign the old updates again with `slipway keys sign`, and upgrade to them"
     );
     let selected = args.target.target()?;
-    let fleet = selected.fleet(context)?;
+    let mut fleet = selected.fleet(context)?;
     for machine in &selected.load()?.machines {
-        let going_back = upgrade::roll_back(&fleet, machine);
-        let version = runtime()?.block_on(going_back);
-        let version = version.with_context(|| format!("going back on {}", machine.name))?;
+        let version = runtime()?.block_on(async {
+            fleet.check_api().await;
+            fleet.change_one(machine, args.force.guard(), upgrade::roll_back(&fleet, machine)).await
+        });
+        let version = version.with_context(|| format!("rolling back {}", machine.name))?;
         report(machine, &format!("runs version {version}"), context)?;
     }
     Ok(())

@@ -35,7 +35,7 @@ impl Cluster<'_> {
         Ok(Fleet {
             target,
             roles: self.around.catalog.roles.clone(),
-            api: Kubernetes::load(&self.directory, self.around.site).ok(),
+            api: Kubernetes::find(&self.directory, self.around.site)?,
             operator: self.around.operator.to_owned(),
             new: new.iter().map(ToString::to_string).collect(),
             progress: self.around.progress.clone(),
@@ -100,6 +100,9 @@ impl Cluster<'_> {
         };
         let mut report = Report::default();
         let outcome = fleet.roll_out(&Goal::Configs(serials.clone()), change, &mut report).await;
+        if let Some(api) = fleet.api.as_ref().filter(|_| !report.done.is_empty()) {
+            self.record_author(api).await;
+        }
         let mut failed = 0;
         let mut fail = |name: &str, why: String| {
             failed += 1;

@@ -6,16 +6,18 @@
 //! Machines leave etcd before any config without them is written: a blank machine with such a config could found a second
 //! cluster.
 
+mod behind;
 mod ca;
 mod deliver;
 mod members;
+mod objects;
 mod rotate;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use images::profile::Catalog;
 use jiff::Timestamp;
 use machine_config::{MachineConfig, MachineName, Part};
@@ -23,9 +25,10 @@ use progress::Progress;
 use trust::signing::SigningKey;
 
 use crate::cluster::create::{write_admin, write_inventory};
+use crate::cluster::differences::differences;
 use crate::cluster::node_api::Inventory;
-use crate::cluster::update::{Configs, differences, new_configs, objections};
-use crate::cluster::{Plan, Secrets, directory, keys};
+use crate::cluster::update::{Configs, new_configs, objections};
+use crate::cluster::{Plan, Secrets, admin, directory, keys, manifests};
 use crate::node::{Site, Target};
 use crate::rollout::{Goal, Preview};
 
@@ -56,17 +59,35 @@ pub struct Cluster<'a> {
     key: SigningKey,
     /// Machines that leave lose their data.
     resets_removed: bool,
+    /// All machines get new configs, because some have one of another directory.
+    overwrites: bool,
+    /// The edited description has other `manifests`.
+    changes_objects: bool,
     /// Ends with this process.
     _lock: File,
 }
 
 impl<'a> Cluster<'a> {
     pub fn load(directory: &Path, key: Option<&Path>, around: Surroundings<'a>) -> Result<Self> {
+        Self::load_with(directory, key, around, directory::read_configs)
+    }
+
+    /// For [`Self::renew`] with a key that need not have signed the present configs.
+    pub fn load_for_new_key(directory: &Path, key: &Path, around: Surroundings<'a>) -> Result<Self> {
+        Self::load_with(directory, Some(key), around, |directory, _| directory::read_any_configs(directory))
+    }
+
+    fn load_with(
+        directory: &Path,
+        key: Option<&Path>,
+        around: Surroundings<'a>,
+        read_configs: fn(&Path, &SigningKey) -> Result<Configs>,
+    ) -> Result<Self> {
         let lock = lock(directory)?;
         let plan = directory::read_plan(directory, around.catalog)?;
         let secrets = directory::read_secrets(directory)?;
         let key = keys::load_signing_key(key)?;
-        let current = directory::read_configs(directory, &key)?;
+        let current = read_configs(directory, &key)?;
         if directory::is_outdated(directory) {
             let directory = directory.display();
             around.progress.note(&format!(
@@ -74,12 +95,17 @@ impl<'a> Cluster<'a> {
                 directory::BACKUP
             ));
         }
+        ensure!(
+            has_newest_key(&secrets, &current),
+            "secrets.toml is older than the configs in {}, and lacks a key for Secrets: get the newer file",
+            directory.join("machines").display()
+        );
         let objections = objections(&plan, &current);
         if !objections.is_empty() {
             bail!("the changes of cluster.toml cannot be applied:\n  {}", objections.join("\n  "));
         }
         let directory = directory.to_owned();
-        Ok(Self { around, directory, plan, secrets, current, key, resets_removed: false, _lock: lock })
+        Ok(Self { around, directory, plan, secrets, current, key, resets_removed: false, overwrites: false, changes_objects: false, _lock: lock })
     }
 
     /// The configs that an edited description asks for. With `resets_removed`, machines that leave lose their data.
@@ -89,7 +115,10 @@ impl<'a> Cluster<'a> {
         if let Some(hint) = self.plan.even_members() {
             self.around.progress.note(&hint);
         }
-        self.new_configs(false)
+        let configs = self.new_configs(self.overwrites)?;
+        let old = |new: &MachineConfig| self.current.get(&new.header.machine).map(manifests::of);
+        self.changes_objects = configs.iter().any(|new| old(new).is_some_and(|old| old != manifests::of(new)));
+        Ok(configs)
     }
 
     /// The order in which the machines get new configs, and which ones could not take part now.
@@ -164,6 +193,12 @@ impl<'a> Cluster<'a> {
 
     /// Writes new configs and gives all machines their latest one.
     pub async fn apply(&mut self, configs: Vec<MachineConfig>) -> Result<()> {
+        if !self.directory.join(admin::KUBECONFIG).exists() {
+            self.write_admin()?;
+        }
+        if !self.overwrites {
+            self.refuse_if_behind().await?;
+        }
         let removed = self.removed();
         if !removed.is_empty() {
             self.check_removal(&removed).await?;
@@ -217,6 +252,11 @@ impl<'a> Cluster<'a> {
         let nodes = self.plan.machines.iter().filter(|machine| machine.is_node());
         nodes.map(|machine| machine.name.clone()).collect()
     }
+}
+
+fn has_newest_key(secrets: &Secrets, configs: &Configs) -> bool {
+    let mut planes = configs.values().filter_map(|config| config.parts.control_plane.as_ref());
+    planes.all(|plane| plane.encryption_key.newest() <= secrets.encryption_key.newest())
 }
 
 /// Refuses a second change of the same files.

@@ -13,6 +13,11 @@ use super::secrets::{Secrets, valid_for_days};
 /// `system:masters`, it can be locked out by deleting the binding.
 pub const ADMIN_GROUP: &str = "slipway:cluster-admins";
 
+/// The name of the user's entry in a kubeconfig.
+pub const USER_ENTRY: &str = "admin";
+/// In a cluster's directory.
+pub const KUBECONFIG: &str = "admin.kubeconfig";
+
 /// A user of the Kubernetes API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
@@ -51,11 +56,11 @@ pub fn kubeconfig(
             "server": plan.endpoint.url(),
             "certificate-authority-data": STANDARD.encode(ca.trusted().as_pem()),
         }}],
-        "users": [{ "name": "admin", "user": {
+        "users": [{ "name": USER_ENTRY, "user": {
             "client-certificate-data": STANDARD.encode(&admin.certificate),
             "client-key-data": STANDARD.encode(&admin.key),
         }}],
-        "contexts": [{ "name": name, "context": { "cluster": name, "user": "admin" } }],
+        "contexts": [{ "name": name, "context": { "cluster": name, "user": USER_ENTRY } }],
         "current-context": name,
     });
     Ok(format!("{config:#}\n"))

@@ -53,7 +53,7 @@ pub fn write_admin(directory: &Path, plan: &Plan, secrets: &Secrets, now: Timest
     let days = plan.lifetimes.admin_days;
     let kubeconfig = admin::kubeconfig(plan, secrets, &User::admin(), days, now);
     let kubeconfig = kubeconfig.context("making the admin kubeconfig")?;
-    private_file::write(&directory.join("admin.kubeconfig"), kubeconfig.as_bytes(), Readers::Owner)?;
+    private_file::write(&directory.join(admin::KUBECONFIG), kubeconfig.as_bytes(), Readers::Owner)?;
     let admin = NodeApi::load(secrets)?.client(node_api::ADMIN, Role::Admin, days, now)?;
     write_client(directory, plan, secrets, node_api::ADMIN, &admin)
 }

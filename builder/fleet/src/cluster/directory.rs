@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Error, Result, anyhow};
+use anyhow::{Context, Error, Result, anyhow, ensure};
 use images::profile::Catalog;
 use machine_config::{MachineConfig, MachineName};
-use trust::envelope;
+use trust::envelope::{self, PublicKey};
 use trust::signing::SigningKey;
 
 use super::private_file::{self, Readers};
@@ -53,6 +53,12 @@ pub fn write_plan(directory: &Path, text: &str) -> Result<()> {
 pub fn read_secrets(directory: &Path) -> Result<Secrets> {
     let path = directory.join(SECRETS);
     let reading = || format!("reading {}", path.display());
+    ensure!(
+        path.exists(),
+        "{} does not exist, and cannot be made again. The cluster keeps running, but each change needs this file: \
+         copy it from a backup or from another operator",
+        path.display()
+    );
     let text = fs::read_to_string(&path).with_context(reading)?;
     // The whole error would quote the file.
     let message = |error: toml::de::Error| explain(anyhow!("{}", error.message()));
@@ -101,8 +107,22 @@ pub fn write_config(directory: &Path, config: &MachineConfig, key: &SigningKey) 
 
 /// Reads the latest config of each machine, including machines that are no longer in the plan.
 pub fn read_configs(directory: &Path, key: &SigningKey) -> Result<BTreeMap<MachineName, MachineConfig>> {
-    let trusted = [key.public().context("reading the public half of the signing key")?];
+    let public = key.public().context("reading the public half of the signing key")?;
+    read_signed_by(directory, Some(&public))
+}
+
+/// Like [`read_configs`], whoever has signed them.
+pub fn read_any_configs(directory: &Path) -> Result<BTreeMap<MachineName, MachineConfig>> {
+    read_signed_by(directory, None)
+}
+
+fn read_signed_by(directory: &Path, key: Option<&PublicKey>) -> Result<BTreeMap<MachineName, MachineConfig>> {
     let machines = directory.join("machines");
+    ensure!(
+        machines.exists(),
+        "{} does not exist. Each change needs the configs in it: copy it from a backup or from another operator",
+        machines.display()
+    );
     let entries = fs::read_dir(&machines).with_context(|| format!("listing {}", machines.display()))?;
     let mut configs = BTreeMap::new();
     for entry in entries {
@@ -111,8 +131,12 @@ pub fn read_configs(directory: &Path, key: &SigningKey) -> Result<BTreeMap<Machi
             continue;
         }
         let reading = || format!("reading {}", path.display());
-        let verified = envelope::verify(&fs::read(&path).with_context(reading)?, &trusted)
-            .with_context(|| format!("{}: name the key that signed it with --key", path.display()))?;
+        let bytes = fs::read(&path).with_context(reading)?;
+        let signer = key.cloned().map_or_else(|| envelope::signer(&bytes), Ok).with_context(reading)?;
+        let verified = envelope::verify(&bytes, &[signer]).with_context(|| {
+            let path = path.display();
+            format!("{path}: name the key that signed it with --key, or change keys with slipway cluster renew --key")
+        })?;
         let text = std::str::from_utf8(verified.payload()).with_context(reading)?;
         let converted = format0::convert_config(text).with_context(reading)?;
         let config = MachineConfig::parse(converted.as_deref().unwrap_or(text));

@@ -1,14 +1,17 @@
 //! The operator's own Kubernetes objects: files that the cluster's description lists.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
+use machine_config::MachineConfig;
 use machine_config::machine::Manifests;
 use machine_config::pem::Secret;
 use serde_json::Value;
@@ -17,6 +20,10 @@ use super::directory::read_description;
 
 /// Of all files together, compressed. A signed config has room for them and for a few hundred machines.
 const SIZE_MAX: usize = 700 * 1024;
+/// Of all files together. Control planes unpack twice as much, because JSON can be longer.
+const TEXT_MIB_MAX: u64 = 16;
+/// Control planes never delete these kinds.
+const WITH_DATA: [&str; 4] = ["Namespace", "CustomResourceDefinition", "PersistentVolume", "PersistentVolumeClaim"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestsError {
@@ -46,8 +53,15 @@ impl ManifestFile {
 
 /// Reads the files below `directory`.
 pub fn read(directory: &Path, files: &mut [ManifestFile]) -> Result<()> {
+    let mut size = 0;
     for file in files {
         let path = directory.join(&file.path);
+        size += path.metadata().map_or(0, |file| file.len());
+        ensure!(
+            size <= TEXT_MIB_MAX << 20,
+            "with {}, the files of `manifests` have more than {TEXT_MIB_MAX} MiB: use kubectl apply for large ones",
+            path.display()
+        );
         file.text = read_description(&path).context("`manifests` of the cluster's description names it")?;
         file.objects =
             images::objects::parse(&file.text).map_err(|error| anyhow!("{}: {error}", path.display()))?;
@@ -72,11 +86,67 @@ pub(super) fn pack(files: &[ManifestFile]) -> Result<Option<Manifests>, Manifest
 
 /// Compressors differ between builds of `slipway`, so equal objects can have other bytes.
 pub(super) fn have_same_objects(one: &Manifests, other: &Manifests) -> bool {
-    let unpack = |manifests: &Manifests| {
-        let packed = STANDARD.decode(manifests.secret.expose()).ok()?;
-        std::io::read_to_string(GzDecoder::new(packed.as_slice())).ok()
-    };
     one == other || unpack(one).is_some_and(|objects| Some(objects) == unpack(other))
+}
+
+fn unpack(manifests: &Manifests) -> Option<Vec<Value>> {
+    let packed = STANDARD.decode(manifests.secret.expose()).ok()?;
+    serde_json::from_str(&std::io::read_to_string(GzDecoder::new(packed.as_slice())).ok()?).ok()
+}
+
+pub fn of(config: &MachineConfig) -> Option<&Manifests> {
+    config.parts.control_plane.as_ref()?.manifests.as_ref()
+}
+
+/// Names the objects that are created, changed and deleted.
+pub(super) fn differences(old: Option<&Manifests>, new: Option<&Manifests>) -> Vec<String> {
+    if old == new {
+        return Vec::new();
+    }
+    let [old, new] = [old, new].map(|packed| {
+        let objects = packed.and_then(unpack).unwrap_or_default();
+        objects.into_iter().map(|object| (Name::of(&object), object)).collect::<BTreeMap<_, _>>()
+    });
+    let changed = new.iter().filter(|(name, object)| old.get(name) != Some(object));
+    let changed = changed.map(|(name, _)| match old.contains_key(name) {
+        true => format!("manifests: changes {name}"),
+        false => format!("manifests: adds {name}"),
+    });
+    let gone = old.keys().filter(|name| !new.contains_key(name)).map(|name| match WITH_DATA.contains(&&*name.kind) {
+        true => format!("manifests: leaves {name} with its data: delete it with kubectl"),
+        false => format!("manifests: deletes {name}"),
+    });
+    changed.chain(gone).collect()
+}
+
+/// Identifies an object in all versions of its kind.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Name {
+    kind: String,
+    group: String,
+    /// Empty for `default`.
+    namespace: String,
+    name: String,
+}
+
+impl Name {
+    fn of(object: &Value) -> Self {
+        let text = |field| object.pointer(field).and_then(Value::as_str).unwrap_or_default();
+        let namespace = Some(text("/metadata/namespace")).filter(|name| *name != "default");
+        Self {
+            kind: text("/kind").to_owned(),
+            group: text("/apiVersion").split_once('/').unwrap_or_default().0.to_owned(),
+            namespace: namespace.unwrap_or_default().to_owned(),
+            name: text("/metadata/name").to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.namespace.is_empty() { "" } else { "/" };
+        write!(f, "{} {}{separator}{}", self.kind, self.namespace, self.name)
+    }
 }
 
 #[cfg(test)]
@@ -117,6 +187,35 @@ mod tests {
         let packed = STANDARD.decode(packed("cp1").unwrap().expose()).unwrap();
         let objects: Value = serde_json::from_reader(GzDecoder::new(packed.as_slice())).unwrap();
         assert_eq!(objects[0]["metadata"]["name"], "a");
+    }
+
+    #[test]
+    fn differences_name_the_objects_and_a_new_version_deletes_nothing() {
+        let packed = |objects: &[(&str, &str, &str)]| {
+            let text = |(version, kind, name): &(&str, &str, &str)| {
+                format!("---\napiVersion: {version}\nkind: {kind}\nmetadata: {{name: {name}, namespace: shop}}\n")
+            };
+            pack(&files(&objects.iter().map(text).collect::<String>()).unwrap()).unwrap()
+        };
+        let old = packed(&[("x/v1beta1", "Database", "a"), ("v1", "Service", "b"), ("v1", "PersistentVolumeClaim", "c")]);
+        let new = packed(&[("x/v1", "Database", "a"), ("v1", "Service", "d")]);
+        assert_eq!(
+            differences(old.as_ref(), new.as_ref()),
+            [
+                "manifests: changes Database shop/a",
+                "manifests: adds Service shop/d",
+                "manifests: leaves PersistentVolumeClaim shop/c with its data: delete it with kubectl",
+                "manifests: deletes Service shop/b",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_huge_file_is_refused_before_it_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::File::create(directory.path().join("a.yaml")).unwrap().set_len(300 << 20).unwrap();
+        let error = read(directory.path(), &mut [ManifestFile::new("a.yaml".into())]).unwrap_err().to_string();
+        assert!(error.contains("a.yaml, the files of `manifests` have more than 16 MiB"), "{error}");
     }
 
     #[test]

@@ -6,6 +6,7 @@ pub mod admin;
 pub mod ca;
 pub mod config_disk;
 pub mod create;
+pub mod differences;
 pub mod directory;
 pub mod examples;
 pub mod files;

@@ -6,7 +6,6 @@ use jiff::Timestamp;
 use machine_config::link::Traffic;
 use machine_config::machine::Header;
 use machine_config::{MachineConfig, MachineName, Part};
-use toml::{Table, Value};
 
 use super::issue::{self, IssueError};
 use super::{Plan, Secrets, manifests};
@@ -114,65 +113,10 @@ pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
     found
 }
 
-/// Describes the differences between two configs of a machine, one per line and without secrets.
-pub fn differences(old: &MachineConfig, new: &MachineConfig) -> Result<Vec<String>, toml::ser::Error> {
-    let table = |config: &MachineConfig| -> Result<Value, toml::ser::Error> {
-        let mut table = Table::try_from(config)?;
-        // It differs in every config.
-        table.remove("header");
-        Ok(Value::Table(table))
-    };
-    let mut found = Vec::new();
-    compare("", Some(&table(old)?), Some(&table(new)?), &mut found);
-    Ok(found)
-}
-
-fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, found: &mut Vec<String>) {
-    match (old, new) {
-        (Some(old), Some(new)) if old == new => {}
-        (Some(Value::Table(old)), Some(Value::Table(new))) => compare_tables(path, old, new, found),
-        (Some(old), Some(new)) => match (named(old), named(new)) {
-            (Some(old), Some(new)) => compare_tables(path, &old, &new, found),
-            _ => found.push(match (shown(path, old), shown(path, new)) {
-                (Some(old), Some(new)) => format!("{path}: {old} -> {new}"),
-                _ => format!("{path}: changed"),
-            }),
-        },
-        (None, Some(new)) => {
-            found.push(
-                shown(path, new).map_or_else(|| format!("{path}: added"), |new| format!("{path}: {new}")),
-            );
-        }
-        (Some(_), None) => found.push(format!("{path}: removed")),
-        (None, None) => {}
-    }
-}
-
-fn compare_tables(path: &str, old: &Table, new: &Table, found: &mut Vec<String>) {
-    let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    for key in keys {
-        let inner = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-        compare(&inner, old.get(key), new.get(key), found);
-    }
-}
-
-/// A list of machines or registries as a table by name, so that their order does not count.
-fn named(value: &Value) -> Option<Table> {
-    let name = |item: &Value| Some(item.get("name").or_else(|| item.get("host"))?.as_str()?.to_owned());
-    value.as_array()?.iter().map(|item| Some((name(item)?, item.clone()))).collect()
-}
-
-/// The text of a short value. Other sections have secrets.
-fn shown(path: &str, value: &Value) -> Option<String> {
-    let is_public = ["network", "system", "programs.flags", "cluster", "disk", "install", "wipe"]
-        .iter()
-        .any(|section| path.starts_with(section));
-    is_public.then(|| value.to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::differences::differences;
     use crate::cluster::plan;
 
     const DEMO: &str = crate::cluster::examples::DEMO;
@@ -234,7 +178,7 @@ mod tests {
             differences(&made.configs[&new.header.machine], new).unwrap()
         };
         let machine =
-            "cluster.machines.w2: { address = \"10.77.0.14\", name = \"w2\", parts = [\"worker\"] }";
+            "machine.w2: { address = \"10.77.0.14\", name = \"w2\", parts = [\"worker\"] }";
         assert_eq!(changes("w1"), [machine]);
         assert_eq!(changes("cp1"), [machine, "role.control-plane.node-tokens.w2: added"]);
     }
@@ -254,6 +198,19 @@ mod tests {
         let all = "lb1 etcd1 cp1 w1";
         assert_eq!(changed, [all, "", "etcd1 cp1", all, all]);
         assert_eq!(made.update(DEMO, false), []);
+    }
+
+    #[test]
+    fn differences_have_the_keys_of_the_description_and_both_values() {
+        let mut made = made();
+        let mut changes = |added: &str| {
+            let new = made.update(&format!("{DEMO}\n{added}"), false).pop().unwrap();
+            let old = made.configs.insert(new.header.machine.clone(), new.clone()).unwrap();
+            differences(&old, &new).unwrap()
+        };
+        assert_eq!(changes("[config.kubelet]\nmaxPods = 50"), ["config.kubelet.maxPods: 50"]);
+        assert_eq!(changes("[config.kubelet]\nmaxPods = 60"), ["config.kubelet.maxPods: 50 -> 60"]);
+        assert_eq!(changes(""), ["config.kubelet.maxPods: removed, was 60"]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 pub mod fake;
+pub mod kubeconfig;
 pub mod node;
 
 use std::path::Path;
@@ -9,8 +10,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
@@ -24,10 +23,10 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use crate::cluster::admin::KUBECONFIG;
 use crate::node::site::OutsideLab;
 use crate::node::{Lines, Site, target};
 
-const KUBECONFIG: &str = "admin.kubeconfig";
 /// For a request and its reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests are repeated for this time while the API is away, because load balancers and API servers may restart.
@@ -73,26 +72,25 @@ impl std::fmt::Debug for Kubernetes {
 impl Kubernetes {
     /// Reads the kubeconfig in the directory of a cluster that runs at `site`.
     pub fn load(cluster: &Path, site: &Site) -> Result<Self> {
-        let path = cluster.join(KUBECONFIG);
-        let reading = || format!("reading {} (slipway cluster new writes it)", path.display());
-        let text = std::fs::read_to_string(&path).with_context(reading)?;
-        let client = Self::parse(&text).with_context(reading)?;
-        Ok(client.at(site)?)
+        Ok(Self::read(&cluster.join(KUBECONFIG))?.at(site)?)
     }
 
-    fn parse(kubeconfig: &str) -> Result<Self> {
-        let config: Value = serde_json::from_str(kubeconfig)?;
-        let text = |path: &str| {
-            config.pointer(path).and_then(Value::as_str).with_context(|| format!("it has no {path}"))
-        };
-        let data = |path: &str| STANDARD.decode(text(path)?).with_context(|| format!("decoding {path}"));
-        let url: Uri = text("/clusters/0/cluster/server")?.parse().context("parsing the server's URL")?;
+    /// Like [`Self::load`], but without a kubeconfig, or in a lab without the API, there is no client.
+    pub fn find(cluster: &Path, site: &Site) -> Result<Option<Self>> {
+        let path = cluster.join(KUBECONFIG);
+        Ok(if path.exists() { Self::read(&path)?.at(site).ok() } else { None })
+    }
+
+    fn read(path: &Path) -> Result<Self> {
+        let reading = || format!("reading {} (slipway cluster renew writes a new one)", path.display());
+        Self::parse(&std::fs::read_to_string(path).with_context(reading)?).with_context(reading)
+    }
+
+    fn parse(text: &str) -> Result<Self> {
+        let access = kubeconfig::access(text)?;
+        let url: Uri = access.server.parse().context("parsing the server's URL")?;
         let host = url.host().context("the server's URL has no host")?;
-        let tls = target::client_config(
-            &data("/clusters/0/cluster/certificate-authority-data")?,
-            &data("/users/0/user/client-certificate-data")?,
-            &data("/users/0/user/client-key-data")?,
-        )?;
+        let tls = target::client_config(&access.ca, &access.certificate, &access.key)?;
         Ok(Self {
             address: format!("{host}:{}", url.port_u16().unwrap_or(443)),
             server: ServerName::try_from(host.to_owned()).context("checking the server's name")?,

@@ -3,6 +3,7 @@
 pub mod client;
 mod clocks;
 pub mod fan_out;
+pub mod running_keys;
 pub mod site;
 pub mod target;
 

@@ -1,5 +1,6 @@
 //! Moves the pods of a Node to others before its machine reboots, as `kubectl drain` does.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
@@ -61,13 +62,14 @@ async fn drain_within(api: &Kubernetes, node: &str, limit: Duration, poll: Durat
             json!({ "metadata": { "annotations": { CORDONED: "yes" } }, "spec": { "unschedulable": true } });
         api.merge(&path(node), &patch).await.context("cordoning the Node")?;
     }
-    let started = Instant::now();
-    loop {
-        let list = api.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await?;
-        let pods = movable(&list);
-        if pods.is_empty() {
-            return Ok(());
-        }
+    let list = async || {
+        let list = api.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await;
+        list.map(|list| movable(&list))
+    };
+    let (started, mut pods) = (Instant::now(), list().await?);
+    // The replacement of a pod that tolerates the cordon may come back to this Node.
+    let first: BTreeSet<String> = pods.iter().map(|pod| pod.uid.clone()).collect();
+    while !pods.is_empty() {
         let mut waiting = Vec::new();
         for pod in pods {
             waiting.extend(evict(api, &pod).await?.map(|why| format!("{}: {why}", pod.name)));
@@ -77,13 +79,17 @@ async fn drain_within(api: &Kubernetes, node: &str, limit: Duration, poll: Durat
             bail!("pods are still on the Node after {minutes} minutes:\n  {}", waiting.join("\n  "));
         }
         sleep(poll).await;
+        pods = list().await?;
+        pods.retain(|pod| first.contains(&pod.uid));
     }
+    Ok(())
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Pod {
     /// With its namespace, as in paths of the API.
     name: String,
+    uid: String,
     is_stopping: bool,
 }
 
@@ -125,6 +131,7 @@ fn movable(list: &Value) -> Vec<Pod> {
             let text = |key: &str| metadata[key].as_str().unwrap_or_default();
             Pod {
                 name: format!("{}/{}", text("namespace"), text("name")),
+                uid: text("uid").to_owned(),
                 is_stopping: metadata.get("deletionTimestamp").is_some(),
             }
         })
@@ -193,8 +200,8 @@ mod tests {
             pod("static", json!({ "annotations": { "kubernetes.io/config.mirror": "x" } })),
             { "metadata": { "name": "job" }, "status": { "phase": "Succeeded" } },
         ]});
-        let web = Pod { name: "shop/web".to_owned(), is_stopping: false };
-        let old = Pod { name: "shop/old".to_owned(), is_stopping: true };
+        let web = Pod { name: "shop/web".to_owned(), uid: String::new(), is_stopping: false };
+        let old = Pod { name: "shop/old".to_owned(), uid: String::new(), is_stopping: true };
         assert_eq!(movable(&list), [web, old]);
     }
 
@@ -277,6 +284,16 @@ mod tests {
             error.contains("shop/web: This pod has more than one") && error.contains("Delete"),
             "{error}"
         );
+    }
+
+    #[tokio::test]
+    async fn the_replacement_of_a_pod_that_tolerates_the_cordon_stays() {
+        let mut evictions = 0;
+        let api = fake::api(move |request| {
+            evictions += u32::from(request.line.starts_with("POST"));
+            Reply::ok(json!({ "items": [pod("anywhere", json!({ "uid": evictions.to_string() }))] }))
+        });
+        drain_within(&api, "w1", Duration::from_secs(20), QUICK).await.unwrap();
     }
 
     #[tokio::test]

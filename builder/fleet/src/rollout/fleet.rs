@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::slice;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use images::profile::Roles;
 use machine_config::Part;
 use node_api::Verb;
@@ -32,6 +33,7 @@ const POLL: Duration = Duration::from_secs(2);
 /// For slow firmware, a file system that is repaired, ten minutes on trial and a return to the old version.
 const BOOT_MINUTES: u64 = 30;
 const BOOT_POLL: Duration = Duration::from_secs(1);
+const WITHOUT_API: &str = "machines change without a lock against other operators, and keep their pods";
 
 #[derive(Debug, Clone)]
 pub struct Fleet {
@@ -44,6 +46,14 @@ pub struct Fleet {
     /// Machines that may never have been on.
     pub new: BTreeSet<String>,
     pub progress: Progress,
+}
+
+/// Whether a machine stays as it is while the cluster needs it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Guard {
+    Quorum,
+    /// For repairs.
+    Off,
 }
 
 /// What a rollout would do.
@@ -90,16 +100,17 @@ impl Fleet {
         let is_on = observe::machines(&self.target, &self.roles, None, Some(&servers)).await;
         if !is_on.is_ok_and(|machines| machines.iter().any(Machine::answers)) {
             self.api = None;
+            return;
         }
-        let Some(api) = &self.api else { return };
+        let Some(api) = &self.api else {
+            return self.progress.note(&format!("{WITHOUT_API}: there is no kubeconfig for the Kubernetes API"));
+        };
         let task = self.progress.detail("wait", "for the Kubernetes API", Amount::Unknown);
         let asking = timeout(API_TIMEOUT, lock::create(api));
         let outcome = asking.await.context("no answer in time").and_then(|reply| Ok(reply?));
         task.finish(Outcome::Done(String::new()));
         if let Err(error) = outcome {
-            self.progress.note(&format!(
-                "machines change without a lock against other operators, and keep their pods: asking the Kubernetes API: {error:#}"
-            ));
+            self.progress.note(&format!("{WITHOUT_API}: asking the Kubernetes API: {error:#}"));
             self.api = None;
         }
     }
@@ -148,6 +159,46 @@ impl Fleet {
         Lock::hold(api, self.operator.clone(), &self.progress, locked).await
     }
 
+    /// Refuses to stop one of these machines while the cluster needs it, because another one has failed.
+    pub async fn refuse_needed(&self, names: &[String]) -> Result<()> {
+        let is_server = |machine: &&node::Machine| {
+            [Part::Etcd, Part::ControlPlane, Part::Lb].into_iter().any(|part| self.has_part(machine, part))
+        };
+        let servers = self.target.machines.iter().filter(is_server);
+        let servers: BTreeSet<String> = servers.map(|machine| machine.name.clone()).collect();
+        if !names.iter().any(|name| servers.contains(name)) {
+            return Ok(());
+        }
+        let machines = observe::machines(&self.target, &self.roles, None, Some(&servers)).await?;
+        let mut named = machines.iter().filter(|machine| names.contains(&machine.name));
+        match named.find_map(|machine| plan::needed(machine, &machines)) {
+            Some(why) => bail!("{why}. Repair the cluster first, or add --force"),
+            None => Ok(()),
+        }
+    }
+
+    /// Changes one machine, with the lock of the cluster.
+    pub async fn change_one<T>(
+        &self,
+        machine: &node::Machine,
+        guard: Guard,
+        change: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let names = slice::from_ref(&machine.name);
+        let guarded = async {
+            if guard == Guard::Quorum {
+                self.refuse_needed(names).await?;
+            }
+            change.await
+        };
+        let Some(api) = &self.api else { return guarded.await };
+        let locked = async |lock: &Lock, _: &[String]| {
+            lock.record(names).await?;
+            guarded.await
+        };
+        Lock::hold(api, self.operator.clone(), &self.progress, locked).await
+    }
+
     /// Waits for the machines of an interrupted rollout, and lets Nodes have pods again that it has drained.
     async fn recover(&self, api: &Kubernetes, interrupted: &[String], goal: &Goal) -> Result<()> {
         let names: BTreeSet<String> = interrupted.iter().cloned().collect();
@@ -190,8 +241,11 @@ impl Fleet {
             drain::drain(api, &machine.name).await?;
             task.finish(Outcome::Done(String::new()));
         }
-        boot.await?;
-        self.resume(machine, booted().await).await
+        let outcome = match boot.await {
+            Ok(()) => booted().await,
+            Err(error) => Err(error),
+        };
+        self.resume(machine, outcome).await
     }
 
     /// Lets a machine's Node have pods again, also after a failure.

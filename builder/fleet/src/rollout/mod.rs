@@ -20,7 +20,6 @@ pub mod updates;
 pub mod upgrade;
 
 pub use engine::{Failure, Report};
-pub use fleet::{Fleet, Preview};
-pub use lock::Lock;
+pub use fleet::{Fleet, Guard, Preview};
 pub use machine::Machine;
 pub use plan::{Goal, Plan};

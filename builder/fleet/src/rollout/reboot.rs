@@ -30,13 +30,19 @@ async fn wait(fleet: &Fleet, machine: &Machine) -> Result<()> {
         let status = ask::<Status>(&fleet.target, machine, Verb::Status).await.ok();
         // Its uptime shows whether it has begun again.
         let booted = status.filter(|status| u128::from(status.uptime_ms) < ordered.elapsed().as_millis());
-        match booted {
-            None => ControlFlow::Continue("rebooting".to_owned()),
-            Some(status) if status.stage == Stage::Up && status.waiting_for.is_empty() => {
-                ControlFlow::Break(Ok(()))
-            }
-            Some(status) => ControlFlow::Continue(format!("waits for {}", status.waiting_for.join(", "))),
-        }
+        booted.map_or_else(rebooting, |status| health(&status).map_break(Ok))
     };
     fleet.watch_boot(machine, look).await
+}
+
+pub(super) fn rebooting<T>() -> ControlFlow<T, String> {
+    ControlFlow::Continue("rebooting".to_owned())
+}
+
+/// Ends the wait for a machine that has booted, or says what it waits for.
+pub(super) fn health(status: &Status) -> ControlFlow<(), String> {
+    match status.stage == Stage::Up && status.waiting_for.is_empty() {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(format!("waits for {}", status.waiting_for.join(", "))),
+    }
 }

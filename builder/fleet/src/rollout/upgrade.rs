@@ -7,9 +7,10 @@ use anyhow::{Context as _, Result, anyhow};
 use images::bundle::Bundle;
 use node_api::Verb;
 use node_api::reply::{Accepted, MissingBlocks, Status, Upgrade, UpgradePhase};
-use progress::Amount;
+use progress::{Amount, Outcome};
 
 use super::fleet::{Fleet, ask};
+use super::reboot::{health, rebooting};
 use crate::node::{CONNECT_TIMEOUT, Connection, Machine, Upload};
 
 /// An update for a machine.
@@ -45,8 +46,11 @@ impl MachineUpgrade<'_> {
             return Ok(None);
         }
         let (offer, length) = self.bundle.offer().context("reading the update")?;
+        let task = self.fleet.progress.task("compare", &self.machine.name, Amount::Unknown);
         let mut connection = Connection::open(&self.fleet.target, self.machine, CONNECT_TIMEOUT).await?;
-        connection.upload(Verb::UpgradeOffer, Upload::new(offer, length, None)).await.map(Some)
+        let missing = connection.upload(Verb::UpgradeOffer, Upload::new(offer, length, None)).await?;
+        task.finish(Outcome::Done(String::new()));
+        Ok(Some(missing))
     }
 
     /// Writes the update, moves the machine's work to others, reboots, and waits until the machine is healthy.
@@ -72,16 +76,25 @@ impl MachineUpgrade<'_> {
             .then(|| self.fleet.progress.task("upload", &self.machine.name, Amount::Bytes(length)));
         let blocks = self.bundle.blocks(missing.ranges).context("reading the update")?;
         let mut connection = Connection::open(&self.fleet.target, self.machine, CONNECT_TIMEOUT).await?;
-        connection.upload::<Upgrade>(Verb::UpgradeWrite, Upload::new(blocks, length, task)).await.map(drop)
+        let writing = self.fleet.progress.task("write", &self.machine.name, Amount::Unknown);
+        connection.upload::<Upgrade>(Verb::UpgradeWrite, Upload::new(blocks, length, task)).await?;
+        writing.finish(Outcome::Done(String::new()));
+        Ok(())
     }
 }
 
-/// Reboots into the system before the last upgrade, and returns its version.
+/// Moves the machine's work to others, and reboots into the system before the last upgrade. Returns its version.
 pub async fn roll_back(fleet: &Fleet, machine: &Machine) -> Result<String> {
     let before: Upgrade = ask(&fleet.target, machine, Verb::Upgrade).await?;
-    let _: Accepted = ask(&fleet.target, machine, Verb::UpgradeRollback).await?;
-    let is_back = |found: &Upgrade| found.generation != before.generation;
-    wait(fleet, machine, |found| is_back(found).then(|| Ok(found.version.clone()))).await
+    let boot = async { ask::<Accepted>(&fleet.target, machine, Verb::UpgradeRollback).await.map(drop) };
+    let look = async || {
+        let Ok(found) = ask::<Upgrade>(&fleet.target, machine, Verb::Upgrade).await else { return rebooting() };
+        match ask::<Status>(&fleet.target, machine, Verb::Status).await {
+            Ok(status) if found.generation != before.generation => health(&status).map_break(|()| Ok(found.version)),
+            _ => rebooting(),
+        }
+    };
+    fleet.restart(machine, boot, async || fleet.watch_boot(machine, look).await).await
 }
 
 /// Waits after a reboot until there is an outcome.

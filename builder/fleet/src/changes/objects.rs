@@ -1,0 +1,78 @@
+//! Waits until control planes have applied the objects of `manifests`, and reports those that the API server refuses.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use hyper::StatusCode;
+use progress::{Amount, Outcome};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+
+use super::Cluster;
+use crate::cluster::manifests;
+use crate::kubernetes::Kubernetes;
+
+/// The record of the agent `cluster`.
+const RECORD: &str = "/api/v1/namespaces/kube-system/configmaps/slipway-applied";
+/// For thousands of objects, or some whose webhooks do not answer.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// A definition or webhook may come from a pod of the same files. The agent tries twice more in this time.
+const PATIENCE: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_secs(1);
+
+#[derive(Deserialize)]
+struct Record {
+    serial: String,
+    /// Absent if control planes are older than 0.3.0.
+    owned: Option<String>,
+    /// Absent while objects change.
+    refused: Option<String>,
+}
+
+impl Cluster<'_> {
+    /// Fails if objects are refused. Clusters that have and had no `manifests` are not asked.
+    pub async fn check_objects(&self) -> Result<()> {
+        let planes = || self.current.values().filter(|config| config.parts.control_plane.is_some());
+        if !self.changes_objects && planes().all(|config| manifests::of(config).is_none()) {
+            return Ok(());
+        }
+        let mut fleet = self.fleet(&[])?;
+        fleet.check_api().await;
+        let Some(api) = fleet.api else { return Ok(()) };
+        let serial = planes().map(|config| config.header.serial).max().unwrap_or_default();
+        let task = self.around.progress.task("apply", "manifests", Amount::Unknown);
+        let patience = if self.changes_objects { PATIENCE } else { Duration::ZERO };
+        let started = Instant::now();
+        loop {
+            match refusals(&api, serial).await? {
+                Some(refused) if refused.is_empty() => break,
+                Some(refused) if started.elapsed() >= patience => bail!(
+                    "the API server refuses objects of `manifests`. Control planes try again every minute, and delete \
+                     nothing until all objects are applied:\n  {}",
+                    refused.replace('\n', "\n  ")
+                ),
+                _ => ensure!(
+                    started.elapsed() < TIMEOUT,
+                    "control planes have not applied `manifests` after {} s: see slipway logs cluster",
+                    TIMEOUT.as_secs()
+                ),
+            }
+            sleep(POLL).await;
+        }
+        task.finish(Outcome::Done(String::new()));
+        Ok(())
+    }
+}
+
+/// A refusal per line. None while control planes have not finished with this serial.
+async fn refusals(api: &Kubernetes, serial: u64) -> Result<Option<String>> {
+    let config_map = match api.get(RECORD).await {
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) => return Ok(None),
+        outcome => outcome?,
+    };
+    let record = Record::deserialize(&config_map["data"]).context("reading the ConfigMap slipway-applied")?;
+    Ok(match record.owned {
+        None => Some(String::new()),
+        Some(_) => record.refused.filter(|_| record.serial.parse().is_ok_and(|applied: u64| applied >= serial)),
+    })
+}
