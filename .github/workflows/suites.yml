@@ -18,6 +18,7 @@ jobs:
           - addons
           - bad-upgrades
           - boot
+          - changes
           - cluster
           - conformance
           - docs

@@ -3,6 +3,7 @@
 mod addons_services;
 mod api;
 mod bad_upgrade;
+mod changes;
 mod cluster;
 mod company;
 mod dashboard;
@@ -84,6 +85,7 @@ fn main() -> ExitCode {
             ha::trials(),
             rolling_upgrade::trials(),
             life::trials(),
+            changes::trials(),
             volumes::trials(),
             addons_services::trials(),
             workloads::trials(),

@@ -11,7 +11,7 @@ use e2e::{cli, wait};
 use crate::cluster::TIMEOUT;
 use crate::life::change;
 
-const FILE: &str = "own.yaml";
+pub const FILE: &str = "own.yaml";
 
 /// A custom resource comes before its definition.
 const OBJECTS: &str = "
@@ -44,9 +44,13 @@ spec: {ports: [{port: 0}]}
 
 /// Boots a cluster with `OBJECTS` in its `manifests`.
 pub fn boot(description: &str) -> Result<Cluster> {
+    boot_with(description, OBJECTS)
+}
+
+pub fn boot_with(description: &str, objects: &str) -> Result<Cluster> {
     let description = format!("manifests = [\"{FILE}\"]\n{description}");
     Cluster::boot_made(&description, &["--driver", &cli::driver()], |description, files| {
-        fs::write(Path::new(description).with_file_name(FILE), OBJECTS).context("writing a manifest")?;
+        fs::write(Path::new(description).with_file_name(FILE), objects).context("writing a manifest")?;
         cli::run(["cluster", "new", description, "--output", files]).map(drop)
     })
 }
@@ -59,8 +63,8 @@ pub fn follow_their_file(cluster: &Cluster) -> Result<()> {
     let changed = OBJECTS.replace("name: red", "name: green").replace("number: \"1\"", "number: \"2\"");
     edit(&format!("{changed}{REFUSED}"))?;
     let planned = change(cluster, &["apply", "--dry-run"])?;
-    ensure!(planned.contains("manifests") && planned.contains("cp1"), "{planned}");
-    change(cluster, &["apply"])?;
+    ensure!(planned.contains("cp1: manifests: deletes Colour red"), "{planned}");
+    ensure!(change(cluster, &["apply"]).is_err(), "apply succeeds with a refused object");
     let client = Client::admin(&cluster.files());
     wait::until("the refused object is reported", TIMEOUT, || {
         let status = client.text(&["status"])?;

@@ -22,7 +22,7 @@ fn trial(name: &str, test: fn() -> Result<()>) -> Trial {
 
 /// A key pair that signs updates.
 pub struct Keys {
-    secret: String,
+    pub secret: String,
     public: String,
 }
 

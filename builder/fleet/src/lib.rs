@@ -5,4 +5,5 @@ pub mod cluster;
 pub mod kubernetes;
 pub mod monitor;
 pub mod node;
+pub mod recovery;
 pub mod rollout;

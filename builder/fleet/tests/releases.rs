@@ -82,6 +82,7 @@ impl FakeMachine {
         let path = request.uri().path().to_owned();
         let mut reply = self.replies[&path].clone();
         match path.as_str() {
+            "/v1/config" if request.method() == "GET" => reply = Value::Null,
             "/v1/config" => reply = self.accept(&request.into_body().collect().await.unwrap().to_bytes()),
             "/v1/status" => reply["config_serial"] = self.serial().into(),
             _ => {}

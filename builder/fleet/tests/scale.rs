@@ -25,7 +25,7 @@ use jiff::Timestamp;
 use machine_config::MachineConfig;
 use node_api::Verb;
 use node_api::reply::{
-    Certificates, ConfigChange, Etcd, EtcdMember, Memory, Network, Services, Stage, Status, Upgrade,
+    Certificates, Config, ConfigChange, Etcd, EtcdMember, Memory, Network, Services, Stage, Status, Upgrade,
     UpgradePhase,
 };
 use progress::Progress;
@@ -52,6 +52,7 @@ struct Machine {
     name: String,
     role: String,
     serial: AtomicU64,
+    first_config: Config,
 }
 
 fn json(value: &impl Serialize) -> Bytes {
@@ -66,6 +67,7 @@ impl Machine {
         let serial = self.serial.load(Ordering::Relaxed);
         match path.as_str() {
             "/v1/status" => json(&self.status(serial)),
+            "/v1/config" => json(&self.first_config),
             "/v1/services" => json(&Services { services: Vec::new() }),
             "/v1/certificates" => json(&Certificates { certificates: Vec::new() }),
             "/v1/config/trial" if body.is_empty() => json(&()),
@@ -157,6 +159,16 @@ async fn serve(config: &MachineConfig, connections: Arc<Connections>) -> SocketA
         name: config.header.machine.to_string(),
         role: config.header.role.to_string(),
         serial: AtomicU64::new(config.header.serial),
+        first_config: Config {
+            machine: config.header.machine.to_string(),
+            cluster: config.header.cluster.to_string(),
+            role: config.header.role.to_string(),
+            serial: config.header.serial,
+            source: String::new(),
+            issued: config.header.issued.to_string(),
+            expires: config.header.expires.to_string(),
+            text: toml::to_string(config).unwrap(),
+        },
     });
     let (acceptor, listener) =
         (TlsAcceptor::from(Arc::new(tls)), TcpListener::bind("127.0.0.1:0").await.unwrap());

@@ -1,5 +1,6 @@
 //! The keys that encrypt Kubernetes Secrets in etcd.
 
+use std::cmp::Reverse;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ pub struct EncryptionKey {
     pub secret: Secret,
 }
 
-/// The first key encrypts, all decrypt. There are two while one replaces the other.
+/// The first key encrypts, all decrypt. Old keys stay, because snapshots need them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Text", into = "Text")]
 pub struct EncryptionKeys(Vec<EncryptionKey>);
@@ -55,34 +56,24 @@ impl EncryptionKeys {
         &self.0
     }
 
-    pub fn is_changing(&self) -> bool {
-        self.0.len() > 1
+    /// The number of the newest key.
+    pub fn newest(&self) -> u32 {
+        self.0.iter().map(|key| key.number).max().unwrap_or(0)
     }
 
     /// Whether the newest key encrypts, so that Secrets with older keys can be written again.
     pub fn encrypts_with_newest(&self) -> bool {
-        let newest = self.0.iter().map(|key| key.number).max();
-        self.0.first().map(|key| key.number) == newest
+        self.0.first().is_some_and(|key| key.number == self.newest())
     }
 
     /// Adds a key that only decrypts.
     pub fn add(&mut self, secret: Secret) {
-        let number = self.0.iter().map(|key| key.number).max().unwrap_or(0).saturating_add(1);
-        self.0.push(EncryptionKey { number, secret });
+        self.0.push(EncryptionKey { number: self.newest().saturating_add(1), secret });
     }
 
-    /// Takes the next step of a change: the new key encrypts, then the old one is dropped. The machines must use the
-    /// present keys before. Returns false if the change was complete.
-    pub fn advance(&mut self) -> bool {
-        if !self.is_changing() {
-            return false;
-        }
-        if self.encrypts_with_newest() {
-            self.0.truncate(1);
-        } else {
-            self.0.reverse();
-        }
-        true
+    /// Lets the newest key encrypt. All machines must have it before.
+    pub fn use_newest(&mut self) {
+        self.0.sort_by_key(|key| Reverse(key.number));
     }
 }
 
@@ -100,12 +91,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_and_new_key_decrypt_until_the_old_one_is_dropped() {
+    fn a_new_key_first_only_decrypts_and_old_keys_stay() {
         let mut keys = EncryptionKeys::new(Secret::new("old".to_owned()));
-        assert!(!keys.advance());
-        keys.add(Secret::new("new".to_owned()));
-        let mut steps = vec![keys.to_string()];
-        while keys.advance() {
+        let mut steps = Vec::new();
+        for _ in 0..2 {
+            keys.add(Secret::new("new".to_owned()));
+            steps.push(keys.to_string());
+            keys.use_newest();
             steps.push(keys.to_string());
         }
         assert_eq!(
@@ -113,10 +105,10 @@ mod tests {
             [
                 "encrypts Secrets with key 1, decrypts with key 2",
                 "encrypts Secrets with key 2, decrypts with key 1",
-                "encrypts Secrets with key 2",
+                "encrypts Secrets with key 2, decrypts with key 1, decrypts with key 3",
+                "encrypts Secrets with key 3, decrypts with key 2, decrypts with key 1",
             ]
         );
-        assert_eq!(keys.all()[0].secret.expose(), "new");
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub struct Args {
 
 #[derive(Debug, Clone, Copy, PartialEq, clap::ValueEnum)]
 enum Secret {
-    /// The key that encrypts Kubernetes Secrets in etcd. Takes three minutes
+    /// The key that encrypts Kubernetes Secrets in etcd. Takes three minutes. Old keys still decrypt, for snapshots
     Encryption,
     /// The key that signs the tokens of service accounts. Run it again after 25 hours, to drop the old key
     ServiceAccount,

@@ -61,22 +61,22 @@ impl Cluster<'_> {
     }
 
     async fn rotate_encryption_key(&mut self) -> Result<()> {
-        if !self.secrets.encryption_key.is_changing() {
+        if self.secrets.encryption_key.encrypts_with_newest() {
             self.secrets.encryption_key.add(new_encryption_key()?);
         }
-        loop {
-            self.reach_all().await?;
-            let keys = self.secrets.encryption_key.clone();
-            if keys.is_changing() {
-                for machine in self.control_planes() {
-                    self.wait_for_keys(&machine, &keys).await?;
-                    self.around.progress.note(&format!("{machine} {keys}"));
-                }
-            }
-            if !self.secrets.encryption_key.advance() {
-                return Ok(());
-            }
+        self.deliver_keys().await?;
+        self.secrets.encryption_key.use_newest();
+        self.deliver_keys().await
+    }
+
+    async fn deliver_keys(&mut self) -> Result<()> {
+        self.reach_all().await?;
+        let keys = &self.secrets.encryption_key;
+        for machine in self.control_planes() {
+            self.wait_for_keys(&machine, keys).await?;
+            self.around.progress.note(&format!("{machine} {keys}"));
         }
+        Ok(())
     }
 
     /// API servers restart one by one, because they read these keys only when they start.
@@ -131,7 +131,9 @@ impl Cluster<'_> {
         wait_until(&format!("{machine} uses the new encryption keys"), async || {
             let service: Service = self.ask(machine, &request).await?;
             let status = service.status.unwrap_or_default();
-            ensure!(status == keys.to_string(), "its cluster agent reports {status:?}");
+            // The text of a problem follows that of the keys.
+            let first = status.split("; ").next().unwrap_or_default();
+            ensure!(first.ends_with(&keys.to_string()), "its cluster agent reports {status:?}");
             Ok(())
         })
         .await

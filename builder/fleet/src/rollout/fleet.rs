@@ -263,7 +263,7 @@ impl Fleet {
         Ok(booted)
     }
 
-    fn has_part(&self, machine: &node::Machine, part: Part) -> bool {
+    pub(crate) fn has_part(&self, machine: &node::Machine, part: Part) -> bool {
         self.roles.get(&machine.role).is_some_and(|role| role.parts.contains(&part))
     }
 

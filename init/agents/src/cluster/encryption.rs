@@ -2,17 +2,40 @@
 
 use hyper::StatusCode;
 use machine_config::encryption::EncryptionKeys;
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::client::{Api, ApiError};
+use super::objects::Object;
 use crate::service_config::encryption;
 
 /// Has the digest of the file that the API server loaded last.
 const METRIC: &str = "apiserver_encryption_config_controller_last_config_info";
 
+/// Has, for each control plane, the key with which it has last written all Secrets. A restored snapshot has older ones.
+const RECORD: &str = "/api/v1/namespaces/kube-system/configmaps/slipway-encryption";
+
+/// Does this machine's part of a change of keys. Returns false until the API server has loaded them.
+pub(super) async fn complete(api: &mut Api, machine: &str, keys: &EncryptionKeys) -> Result<bool, ApiError> {
+    if !keys.encrypts_with_newest() {
+        return is_loaded(api, keys).await;
+    }
+    let (record, number) = (api.find(RECORD).await?, keys.newest().to_string());
+    if record.as_ref().is_some_and(|record| record["data"][machine] == *number) {
+        return Ok(true);
+    }
+    if !is_loaded(api, keys).await? {
+        return Ok(false);
+    }
+    rewrite_secrets(api).await?;
+    let metadata = json!({ "name": "slipway-encryption", "namespace": "kube-system" });
+    let body = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata });
+    api.apply(&Object { path: RECORD.to_owned(), body, editable: None }).await?;
+    api.merge(RECORD, &json!({ "data": { machine: number } })).await.map(|()| true)
+}
+
 /// Whether the API server uses `keys`. It looks for a new file once a minute.
-pub(super) async fn is_loaded(api: &mut Api, keys: &EncryptionKeys) -> Result<bool, ApiError> {
+async fn is_loaded(api: &mut Api, keys: &EncryptionKeys) -> Result<bool, ApiError> {
     // An API server that does not know the filter returns all metrics.
     let metrics = api.get_text(&format!("/metrics?name%5B%5D={METRIC}")).await?;
     Ok(shows(&metrics, &encryption(keys)))
@@ -25,7 +48,7 @@ fn shows(metrics: &str, file: &str) -> bool {
 }
 
 /// Writes all Secrets without a change, which encrypts them with the first key.
-pub(super) async fn rewrite_secrets(api: &mut Api) -> Result<(), ApiError> {
+async fn rewrite_secrets(api: &mut Api) -> Result<(), ApiError> {
     let (mut page, mut count) = (String::new(), 0_u32);
     loop {
         let list = api.get_metadata(&format!("/api/v1/secrets?limit=500&continue={page}")).await?;

@@ -110,8 +110,12 @@ impl<'a> Upkeep<'a> {
         }
     }
 
+    /// A service has only one status, so a problem also has that of the keys.
     fn problem(&self, text: &str) {
-        self.notifier.borrow_mut().problem(text);
+        match self.has_encryption_keys {
+            true => self.notifier.borrow_mut().problem(&format!("{}; {text}", self.plane.encryption_key)),
+            false => self.notifier.borrow_mut().problem(text),
+        }
     }
 
     async fn session(&mut self, last_success: &mut Instant) -> Result<(), ApiError> {
@@ -130,9 +134,10 @@ impl<'a> Upkeep<'a> {
         let outcome = extension::drop_old_cas(&mut api, &self.plane).await;
         self.keep_refusal(outcome)?;
         let length = self.report_refusals();
+        let mut has_keys = false;
         while started.elapsed() < length {
             self.correct_nodes(&mut api).await?;
-            self.change_encryption(&mut api).await?;
+            has_keys = has_keys || self.change_encryption(&mut api).await?;
             self.check_dns(&mut api).await?;
             *last_success = Instant::now();
             sleep(POLL).await;
@@ -142,19 +147,22 @@ impl<'a> Upkeep<'a> {
 
     /// Returns when to apply all objects again. An add-on that is starting may soon define a refused one.
     fn report_refusals(&mut self) -> Duration {
-        let Some(first) = self.refusals.first() else {
+        if self.refusals.is_empty() {
             self.refused_since = None;
             self.notifier.borrow_mut().solved("the cluster's objects are applied");
             return SESSION;
-        };
+        }
         let refused_for = self.refused_since.get_or_insert_with(Instant::now).elapsed();
-        if refused_for > REPORT_AFTER {
-            let count = self.refusals.len();
-            let text =
-                format!("the API server refuses {count} of the cluster's objects, for example {first}");
+        if let Some(text) = self.refusal_problem() {
             self.problem(&text);
         }
         refused_for.clamp(POLL, REFUSED_SESSION)
+    }
+
+    fn refusal_problem(&self) -> Option<String> {
+        self.refused_since.filter(|since| since.elapsed() > REPORT_AFTER)?;
+        let (count, first) = (self.refusals.len(), self.refusals.first()?);
+        Some(format!("the API server refuses {count} of the cluster's objects, for example {first}"))
     }
 
     /// Applies all objects that the API server accepts. Returns a connection that works.
@@ -190,23 +198,21 @@ impl<'a> Upkeep<'a> {
         Ok(())
     }
 
-    /// While the key for Secrets changes, reports when this step is complete. `slipway cluster rotate` waits for that.
-    async fn change_encryption(&mut self, api: &mut Api) -> Result<(), ApiError> {
+    /// Reports when a step of a change of keys is complete, and returns true then. `slipway cluster rotate` waits for that.
+    async fn change_encryption(&mut self, api: &mut Api) -> Result<bool, ApiError> {
         let keys = &self.plane.encryption_key;
-        if !keys.is_changing() {
-            return Ok(());
+        if keys.all().len() < 2 {
+            return Ok(true);
         }
-        if !self.has_encryption_keys {
-            if !encryption::is_loaded(api, keys).await? {
-                return Ok(());
-            }
-            if keys.encrypts_with_newest() {
-                encryption::rewrite_secrets(api).await?;
-            }
-            self.has_encryption_keys = true;
+        if !encryption::complete(api, self.config.header.machine.as_str(), keys).await? {
+            return Ok(false);
         }
-        self.notifier.borrow_mut().status(&keys.to_string());
-        Ok(())
+        self.has_encryption_keys = true;
+        match self.refusal_problem() {
+            Some(text) => self.problem(&text),
+            None => self.notifier.borrow_mut().status(&keys.to_string()),
+        }
+        Ok(true)
     }
 
     async fn check_dns(&mut self, api: &mut Api) -> Result<(), ApiError> {
