@@ -23,7 +23,7 @@ pub use kvm::kvm_works;
 pub(crate) use place::UEFI_VARIABLES;
 pub use place::{Place, memory_directory};
 pub(crate) use power::Event;
-pub use power::{CRASH_WINDOW, Off};
+pub use power::{CRASH_LIMIT, CRASH_WINDOW, Off};
 pub(crate) use qemu::Qemu;
 pub use qemu::{Accelerator, QemuProgram};
 pub(crate) use reaper::Reaper;

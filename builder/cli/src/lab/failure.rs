@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use lab::{CRASH_WINDOW, LabName, MachineStatus, Off, PowerState};
+use lab::{CRASH_LIMIT, CRASH_WINDOW, LabName, MachineStatus, Off, PowerState};
 
 use super::boot_log::BootLog;
 use super::status::services;
@@ -29,7 +29,10 @@ pub fn permanent_failure(status: &MachineStatus, log: &BootLog) -> Option<String
         // The lab is about to start it.
         (PowerState::Off, Some(Off::NotStarted) | None) => None,
         (PowerState::On | PowerState::Stopping, _) => {
-            let looping = log.boots >= FAILED_BOOTS && !log.was_up;
+            // The lab gives up after quick crashes, and knows their reason.
+            let restarts_after_crashes = status.last_crash.is_some() && status.starts > 1;
+            let is_left_to_lab = restarts_after_crashes && status.starts as usize <= CRASH_LIMIT + 1;
+            let looping = log.boots >= FAILED_BOOTS && !log.was_up && !is_left_to_lab;
             looping.then(|| format!("{name} has booted {} times and was never up", log.boots))
         }
     }
@@ -150,6 +153,15 @@ mod tests {
         assert_eq!(why, "w1 has booted 4 times and was never up");
         let once_up = format!("slipway[9.0] machine: up\n{}", PANIC.repeat(5));
         assert_eq!(permanent_failure(&on, &BootLog::parse(&once_up)), None);
+    }
+
+    #[test]
+    fn the_lab_decides_about_a_crashing_machine_unless_the_crashes_are_slow() {
+        let why = |starts: u32| {
+            permanent_failure(&status(PowerState::On, None, starts), &BootLog::parse(&PANIC.repeat(starts as usize)))
+        };
+        assert_eq!((why(4), why(6)), (None, None));
+        assert!(why(7).is_some());
     }
 
     #[test]
