@@ -26,8 +26,8 @@ pub use gateway::{Gateway, HostService, Protocol};
 pub use labs::{LabDir, Labs, Listed, SupervisorGuard};
 pub use mac::{Mac, NotAMac};
 pub use machine::{
-    Accelerator, Boot, BootLoader, CRASH_LIMIT, CRASH_WINDOW, Card, Create, Disk, DiskDevice, Firmware, LAB_PREFIX,
-    MachineSpec, MachineStatus, Off, POWER_ON, PowerState, QemuProgram, Selected, kvm_works,
+    Accelerator, Boot, BootLoader, CRASH_LIMIT, CRASH_WINDOW, Card, Create, Disk, DiskDevice, Firmware,
+    LAB_PREFIX, MachineSpec, MachineStatus, Off, POWER_ON, PowerState, QemuProgram, Selected, kvm_works,
 };
 pub use network::{CableSpec, Host, Network, Subnet};
 pub use protocol::{ForwardStatus, LabStatus, MachineOrder};

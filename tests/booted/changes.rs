@@ -22,7 +22,8 @@ use crate::upgrade::{self, Keys, text};
 const SINGLE: &str = include_str!("../../profiles/examples/single.toml");
 const OBJECTS: &str = include_str!("changes.yaml");
 /// The API server refuses the port. Another client has a Service of this name.
-const REFUSED: &str = "---\n{apiVersion: v1, kind: Service, metadata: {name: helm}, spec: {ports: [{port: 0}]}}\n";
+const REFUSED: &str =
+    "---\n{apiVersion: v1, kind: Service, metadata: {name: helm}, spec: {ports: [{port: 0}]}}\n";
 
 pub fn trials() -> Vec<Trial> {
     let boot = || own_objects::boot_with(SINGLE, OBJECTS);
@@ -68,7 +69,8 @@ impl Copy {
     }
 
     fn files(from: &Path, to: &Path) -> Result<()> {
-        let status = Command::new("cp").args(["--archive", "--no-target-directory"]).args([from, to]).status()?;
+        let status =
+            Command::new("cp").args(["--archive", "--no-target-directory"]).args([from, to]).status()?;
         ensure!(status.success(), "cp ended with {status}");
         Ok(())
     }
@@ -101,7 +103,12 @@ fn refused_object(cluster: &Cluster) -> Result<()> {
     apply(cluster, &format!("{OBJECTS}---\n{{apiVersion: v1, kind: ConfigMap, metadata: {{name: old}}}}"))?;
     cluster.kubectl(&["create", "service", "clusterip", "helm", "--tcp=80"])?;
     cluster.kubectl(&["scale", "deployment/twice", "--replicas=1"])?;
-    cluster.kubectl(&["annotate", "--overwrite", "storageclass/local-path", &format!("{DEFAULT_CLASS}=false")])?;
+    cluster.kubectl(&[
+        "annotate",
+        "--overwrite",
+        "storageclass/local-path",
+        &format!("{DEFAULT_CLASS}=false"),
+    ])?;
     let version = || anyhow::Ok(cluster.get(&["configmap", "settings"])?["data"]["version"].take());
 
     let second = OBJECTS.replace(r#"version: "1""#, r#"version: "2""#);
@@ -124,7 +131,14 @@ fn older_copy(cluster: &Cluster) -> Result<()> {
     let (older, before) = (Copy::of(cluster)?, description(cluster)?);
     // kubectl writes the file as YAML.
     let kubeconfig = text(&cluster.files().join("admin.kubeconfig"));
-    cluster.kubectl(&["--kubeconfig", &kubeconfig, "config", "set-context", "--current", "--namespace=shop"])?;
+    cluster.kubectl(&[
+        "--kubeconfig",
+        &kubeconfig,
+        "config",
+        "set-context",
+        "--current",
+        "--namespace=shop",
+    ])?;
     describe(cluster, &format!("{before}zone = \"newer\"\n"))?;
     change(cluster, &["apply"])?;
 
@@ -152,7 +166,8 @@ fn eviction(cluster: &Cluster) -> Result<()> {
     describe(cluster, &before.replacen("[[machine]]", setting, 1))?;
     change(cluster, &["apply"])?;
     wait::until("the kubelet has all limits", TIMEOUT, || {
-        let config: Value = serde_json::from_str(&cluster.kubectl(&["get", "--raw", "/api/v1/nodes/s1/proxy/configz"])?)?;
+        let config: Value =
+            serde_json::from_str(&cluster.kubectl(&["get", "--raw", "/api/v1/nodes/s1/proxy/configz"])?)?;
         let limits = &config["kubeletconfig"]["evictionHard"];
         ensure!(limits["memory.available"] == "200Mi" && limits["nodefs.available"] == "10%", "{limits}");
         Ok(())

@@ -69,7 +69,9 @@ pub fn sidecar(cluster: &Cluster) -> Result<()> {
     cluster.pod_ready("stranger", TIMEOUT)?;
     let address = guarded["status"]["podIP"].as_str().context("the pod has no address")?;
     let ask = |pod: &[&str], host: &str| {
-        cluster.kubectl(&[&["exec"], pod, &["--", "/http-echo", "get", &format!("http://{host}:8080/")]].concat())
+        cluster.kubectl(
+            &[&["exec"], pod, &["--", "/http-echo", "get", &format!("http://{host}:8080/")]].concat(),
+        )
     };
     wait::until("the friend reaches the named port", SHORT, || ask(&["friend"], address))?;
 

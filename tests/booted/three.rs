@@ -43,7 +43,10 @@ fn test() -> Result<()> {
     let needed = MACHINES.into_iter().find(|machine| *machine != lost).unwrap_or_default();
     for verb in ["reboot", "rollback"] {
         let printed = String::from_utf8(client.attempt(&[verb, "--node", needed])?.stderr)?;
-        ensure!(printed.contains("etcd could lose its quorum") && printed.contains("--force"), "{verb}: {printed}");
+        ensure!(
+            printed.contains("etcd could lose its quorum") && printed.contains("--force"),
+            "{verb}: {printed}"
+        );
     }
     cluster.power("start", lost)?;
     healthy(&cluster, &client)

@@ -75,8 +75,10 @@ fn clone(cluster: &Cluster) -> Result<()> {
 
 fn inline_nfs(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["create", "namespace", "tenant"])?;
-    let volumes = r#"--overrides={"spec":{"volumes":[{"name":"all","nfs":{"server":"10.96.0.200","path":"/"}}]}}"#;
-    let run = || cluster.kubectl(&["run", "x", "--namespace=tenant", "--image=x", "--dry-run=server", volumes]);
+    let volumes =
+        r#"--overrides={"spec":{"volumes":[{"name":"all","nfs":{"server":"10.96.0.200","path":"/"}}]}}"#;
+    let run =
+        || cluster.kubectl(&["run", "x", "--namespace=tenant", "--image=x", "--dry-run=server", volumes]);
     wait::until("the cluster's default level allows the pod", TIMEOUT, run)?;
     cluster.kubectl(&["label", "namespace", "tenant", "pod-security.kubernetes.io/enforce=baseline"])?;
     wait::until("the pod is refused", TIMEOUT, || {

@@ -50,7 +50,8 @@ fn add(mut object: Value, objects: &mut Vec<Value>) -> Result<(), String> {
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         remove_fields_of_the_server(metadata);
     }
-    remove_repeated_variables(&mut object).map_err(|why| format!("object {}, a {kind}, {why}", objects.len() + 1))?;
+    remove_repeated_variables(&mut object)
+        .map_err(|why| format!("object {}, a {kind}, {why}", objects.len() + 1))?;
     objects.push(object);
     Ok(())
 }
@@ -65,7 +66,8 @@ fn remove_repeated_variables(value: &mut Value) -> Result<(), String> {
     for (key, field) in fields {
         match (key.as_str(), field) {
             ("containers" | "initContainers", Value::Array(containers)) => {
-                let mut lists = containers.iter_mut().filter_map(|container| container.get_mut("env")?.as_array_mut());
+                let mut lists =
+                    containers.iter_mut().filter_map(|container| container.get_mut("env")?.as_array_mut());
                 lists.try_for_each(keep_last)?;
             }
             (_, field) => remove_repeated_variables(field)?,
@@ -80,7 +82,9 @@ fn keep_last(variables: &mut Vec<Value>) -> Result<(), String> {
     for variable in std::mem::take(variables).into_iter().rev() {
         if let Some(name) = variable["name"].as_str() {
             if referred.remove(name) && later.contains(name) {
-                return Err(format!("sets {name} twice in `env`, and uses the first value: rename the first one"));
+                return Err(format!(
+                    "sets {name} twice in `env`, and uses the first value: rename the first one"
+                ));
             }
             if !later.insert(name.to_owned()) {
                 continue;

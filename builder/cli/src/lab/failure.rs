@@ -158,7 +158,10 @@ mod tests {
     #[test]
     fn the_lab_decides_about_a_crashing_machine_unless_the_crashes_are_slow() {
         let why = |starts: u32| {
-            permanent_failure(&status(PowerState::On, None, starts), &BootLog::parse(&PANIC.repeat(starts as usize)))
+            permanent_failure(
+                &status(PowerState::On, None, starts),
+                &BootLog::parse(&PANIC.repeat(starts as usize)),
+            )
         };
         assert_eq!((why(4), why(6)), (None, None));
         assert!(why(7).is_some());

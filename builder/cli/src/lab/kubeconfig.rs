@@ -17,7 +17,8 @@ pub fn run(args: &LabArg) -> Result<()> {
 
 /// Replaces the server's address by `forward`. The server's certificate must still be valid for the old address.
 pub fn through(kubeconfig: &str, forward: SocketAddr) -> Result<String> {
-    let mut config = fleet::kubernetes::kubeconfig::document(kubeconfig).context("reading the admin's kubeconfig")?;
+    let mut config =
+        fleet::kubernetes::kubeconfig::document(kubeconfig).context("reading the admin's kubeconfig")?;
     let clusters = config.get_mut("clusters").and_then(Value::as_array_mut);
     let Some(clusters) = clusters.filter(|clusters| !clusters.is_empty()) else {
         bail!("the admin's kubeconfig names no cluster");

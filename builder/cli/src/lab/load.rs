@@ -185,7 +185,10 @@ mod tests {
     #[test]
     fn pods_may_use_the_short_names_of_images() {
         let names = names_in_pods;
-        assert_eq!(names("docker.io/library/web:1"), ["docker.io/library/web:1", "library/web:1", "web:1", "docker.io/web:1"]);
+        assert_eq!(
+            names("docker.io/library/web:1"),
+            ["docker.io/library/web:1", "library/web:1", "web:1", "docker.io/web:1"]
+        );
         assert_eq!(names("docker.io/me/web:1"), ["docker.io/me/web:1", "me/web:1"]);
         assert_eq!(names("registry.example/web:1"), ["registry.example/web:1"]);
     }

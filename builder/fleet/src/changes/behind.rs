@@ -47,7 +47,8 @@ impl Cluster<'_> {
         let mut changes = Vec::new();
         for running in &unknown {
             let Some(own) = self.current.get(&running.machine.parse()?) else { continue };
-            let table = running.text.parse().with_context(|| format!("reading the config of {}", running.machine))?;
+            let table =
+                running.text.parse().with_context(|| format!("reading the config of {}", running.machine))?;
             let found = from_redacted(own, table).context("comparing configs")?;
             let new: Vec<String> = found.into_iter().filter(|change| !changes.contains(change)).collect();
             changes.extend(new);

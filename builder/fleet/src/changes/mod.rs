@@ -105,7 +105,18 @@ impl<'a> Cluster<'a> {
             bail!("the changes of cluster.toml cannot be applied:\n  {}", objections.join("\n  "));
         }
         let directory = directory.to_owned();
-        Ok(Self { around, directory, plan, secrets, current, key, resets_removed: false, overwrites: false, changes_objects: false, _lock: lock })
+        Ok(Self {
+            around,
+            directory,
+            plan,
+            secrets,
+            current,
+            key,
+            resets_removed: false,
+            overwrites: false,
+            changes_objects: false,
+            _lock: lock,
+        })
     }
 
     /// The configs that an edited description asks for. With `resets_removed`, machines that leave lose their data.
@@ -117,7 +128,8 @@ impl<'a> Cluster<'a> {
         }
         let configs = self.new_configs(self.overwrites)?;
         let old = |new: &MachineConfig| self.current.get(&new.header.machine).map(manifests::of);
-        self.changes_objects = configs.iter().any(|new| old(new).is_some_and(|old| old != manifests::of(new)));
+        self.changes_objects =
+            configs.iter().any(|new| old(new).is_some_and(|old| old != manifests::of(new)));
         Ok(configs)
     }
 

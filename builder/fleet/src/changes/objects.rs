@@ -73,6 +73,8 @@ async fn refusals(api: &Kubernetes, serial: u64) -> Result<Option<String>> {
     let record = Record::deserialize(&config_map["data"]).context("reading the ConfigMap slipway-applied")?;
     Ok(match record.owned {
         None => Some(String::new()),
-        Some(_) => record.refused.filter(|_| record.serial.parse().is_ok_and(|applied: u64| applied >= serial)),
+        Some(_) => {
+            record.refused.filter(|_| record.serial.parse().is_ok_and(|applied: u64| applied >= serial))
+        }
     })
 }

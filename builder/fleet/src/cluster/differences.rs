@@ -74,17 +74,26 @@ fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, found: &mut Vec
     let change = match (old, new) {
         _ if old == new => return,
         (Some(Value::Table(old)), Some(Value::Table(new))) => return compare_tables(path, old, new, found),
-        (None, Some(Value::Table(new))) if is_optional(new) => return compare_tables(path, &Table::new(), new, found),
-        (Some(Value::Table(old)), None) if is_optional(old) => return compare_tables(path, old, &Table::new(), found),
-        (Some(old), Some(new)) => match (named(old).zip(named(new)), shown(path, old).zip(shown(path, new))) {
-            (Some((old, new)), _) => return compare_tables(path, &old, &new, found),
-            (None, Some((old, new))) => format!("{old} -> {new}"),
-            (None, None) => "changed".to_owned(),
-        },
+        (None, Some(Value::Table(new))) if is_optional(new) => {
+            return compare_tables(path, &Table::new(), new, found);
+        }
+        (Some(Value::Table(old)), None) if is_optional(old) => {
+            return compare_tables(path, old, &Table::new(), found);
+        }
+        (Some(old), Some(new)) => {
+            match (named(old).zip(named(new)), shown(path, old).zip(shown(path, new))) {
+                (Some((old, new)), _) => return compare_tables(path, &old, &new, found),
+                (None, Some((old, new))) => format!("{old} -> {new}"),
+                (None, None) => "changed".to_owned(),
+            }
+        }
         (None, new) => new.and_then(|new| shown(path, new)).unwrap_or_else(|| "added".to_owned()),
-        (Some(old), None) => shown(path, old).map_or_else(|| "removed".to_owned(), |old| format!("removed, was {old}")),
+        (Some(old), None) => {
+            shown(path, old).map_or_else(|| "removed".to_owned(), |old| format!("removed, was {old}"))
+        }
     };
-    let renamed = NAMES.iter().find_map(|(section, name)| Some(format!("{name}{}", path.strip_prefix(section)?)));
+    let renamed =
+        NAMES.iter().find_map(|(section, name)| Some(format!("{name}{}", path.strip_prefix(section)?)));
     found.push(format!("{}: {change}", renamed.as_deref().unwrap_or(path)));
 }
 

@@ -23,7 +23,8 @@ const SIZE_MAX: usize = 700 * 1024;
 /// Of all files together. Control planes unpack twice as much, because JSON can be longer.
 const TEXT_MIB_MAX: u64 = 16;
 /// Control planes never delete these kinds.
-const WITH_DATA: [&str; 4] = ["Namespace", "CustomResourceDefinition", "PersistentVolume", "PersistentVolumeClaim"];
+const WITH_DATA: [&str; 4] =
+    ["Namespace", "CustomResourceDefinition", "PersistentVolume", "PersistentVolumeClaim"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestsError {
@@ -112,9 +113,11 @@ pub(super) fn differences(old: Option<&Manifests>, new: Option<&Manifests>) -> V
         true => format!("manifests: changes {name}"),
         false => format!("manifests: adds {name}"),
     });
-    let gone = old.keys().filter(|name| !new.contains_key(name)).map(|name| match WITH_DATA.contains(&&*name.kind) {
-        true => format!("manifests: leaves {name} with its data: delete it with kubectl"),
-        false => format!("manifests: deletes {name}"),
+    let gone = old.keys().filter(|name| !new.contains_key(name)).map(|name| {
+        match WITH_DATA.contains(&&*name.kind) {
+            true => format!("manifests: leaves {name} with its data: delete it with kubectl"),
+            false => format!("manifests: deletes {name}"),
+        }
     });
     changed.chain(gone).collect()
 }
@@ -193,11 +196,17 @@ mod tests {
     fn differences_name_the_objects_and_a_new_version_deletes_nothing() {
         let packed = |objects: &[(&str, &str, &str)]| {
             let text = |(version, kind, name): &(&str, &str, &str)| {
-                format!("---\napiVersion: {version}\nkind: {kind}\nmetadata: {{name: {name}, namespace: shop}}\n")
+                format!(
+                    "---\napiVersion: {version}\nkind: {kind}\nmetadata: {{name: {name}, namespace: shop}}\n"
+                )
             };
             pack(&files(&objects.iter().map(text).collect::<String>()).unwrap()).unwrap()
         };
-        let old = packed(&[("x/v1beta1", "Database", "a"), ("v1", "Service", "b"), ("v1", "PersistentVolumeClaim", "c")]);
+        let old = packed(&[
+            ("x/v1beta1", "Database", "a"),
+            ("v1", "Service", "b"),
+            ("v1", "PersistentVolumeClaim", "c"),
+        ]);
         let new = packed(&[("x/v1", "Database", "a"), ("v1", "Service", "d")]);
         assert_eq!(
             differences(old.as_ref(), new.as_ref()),
@@ -214,7 +223,8 @@ mod tests {
     fn a_huge_file_is_refused_before_it_is_read() {
         let directory = tempfile::tempdir().unwrap();
         fs::File::create(directory.path().join("a.yaml")).unwrap().set_len(300 << 20).unwrap();
-        let error = read(directory.path(), &mut [ManifestFile::new("a.yaml".into())]).unwrap_err().to_string();
+        let error =
+            read(directory.path(), &mut [ManifestFile::new("a.yaml".into())]).unwrap_err().to_string();
         assert!(error.contains("a.yaml, the files of `manifests` have more than 16 MiB"), "{error}");
     }
 

@@ -177,8 +177,7 @@ mod tests {
             let new = configs.iter().find(|config| config.header.machine.as_str() == name).unwrap();
             differences(&made.configs[&new.header.machine], new).unwrap()
         };
-        let machine =
-            "machine.w2: { address = \"10.77.0.14\", name = \"w2\", parts = [\"worker\"] }";
+        let machine = "machine.w2: { address = \"10.77.0.14\", name = \"w2\", parts = [\"worker\"] }";
         assert_eq!(changes("w1"), [machine]);
         assert_eq!(changes("cp1"), [machine, "role.control-plane.node-tokens.w2: added"]);
     }

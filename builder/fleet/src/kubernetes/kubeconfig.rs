@@ -104,7 +104,12 @@ contexts:
 - {name: prod, context: {cluster: prod, user: admin, namespace: shop}}
 current-context: another
 ";
-        let expected = Access { server: "https://prod".into(), ca: b"A".into(), certificate: b"B".into(), key: b"C".into() };
+        let expected = Access {
+            server: "https://prod".into(),
+            ca: b"A".into(),
+            certificate: b"B".into(),
+            key: b"C".into(),
+        };
         assert_eq!(access(text).unwrap(), expected);
     }
 }

@@ -12,6 +12,7 @@ pub fn numbers(config: &Config) -> Result<BTreeSet<u32>> {
     let reading = || format!("reading the config of {}", config.machine);
     let table: Table = config.text.parse().with_context(reading)?;
     let keys = table.get("role").and_then(|role| role.get("control-plane")?.get("encryption-key"));
-    let keys: Option<EncryptionKeys> = keys.cloned().map(toml::Value::try_into).transpose().with_context(reading)?;
+    let keys: Option<EncryptionKeys> =
+        keys.cloned().map(toml::Value::try_into).transpose().with_context(reading)?;
     Ok(keys.iter().flat_map(EncryptionKeys::all).map(|key| key.number).collect())
 }

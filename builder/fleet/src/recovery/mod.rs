@@ -43,18 +43,22 @@ impl Restore<'_> {
         ensure!(!members.machines.is_empty(), "the cluster has no etcd member");
         let mut old = BTreeSet::new();
         for (machine, reply) in self.send::<Etcd>(&members, &ApiRequest::new(Verb::Etcd)).await {
-            let etcd = reply.with_context(|| format!("asking {}: a restore needs all etcd members", machine.name))?;
+            let etcd = reply
+                .with_context(|| format!("asking {}: a restore needs all etcd members", machine.name))?;
             old.extend(etcd.member.map(|member| member.id));
         }
         self.check_keys().await?;
         for machine in &members.machines {
-            self.upload(machine).await.with_context(|| format!("uploading the snapshot to {}", machine.name))?;
+            self.upload(machine)
+                .await
+                .with_context(|| format!("uploading the snapshot to {}", machine.name))?;
         }
         let task = self.fleet.progress.task("restore", &members.cluster, Amount::Unknown);
         let id = u64::try_from(Timestamp::now().as_millisecond()).context("reading the clock")?;
         let request = ApiRequest::new(Verb::EtcdRestore).with_body(&EtcdRestoreRequest { id })?;
         for (machine, reply) in self.send::<Etcd>(&members, &request).await {
-            reply.with_context(|| format!("{} has not been restored: run the command again", machine.name))?;
+            reply
+                .with_context(|| format!("{} has not been restored: run the command again", machine.name))?;
         }
         task.message("waiting for a quorum");
         wait(async || self.has_quorum(&members, &old).await).await?;
@@ -74,7 +78,8 @@ impl Restore<'_> {
         let reading = || format!("reading {}", self.snapshot.display());
         let needed = File::open(self.snapshot).and_then(keys::newest).with_context(reading)?;
         let Some(needed) = needed else { return Ok(()) };
-        let replies = self.send::<Config>(&self.with(&[Part::ControlPlane]), &ApiRequest::new(Verb::Config)).await;
+        let replies =
+            self.send::<Config>(&self.with(&[Part::ControlPlane]), &ApiRequest::new(Verb::Config)).await;
         for config in replies.into_iter().filter_map(|(_, reply)| reply.ok()) {
             ensure!(
                 running_keys::numbers(&config)?.contains(&needed),
@@ -103,18 +108,29 @@ impl Restore<'_> {
         let replies = self.send::<Etcd>(members, &ApiRequest::new(Verb::Etcd)).await;
         let missing = replies.iter().filter(|(_, reply)| !reply.as_ref().is_ok_and(is_ready));
         let missing: Vec<&str> = missing.map(|(machine, _)| machine.name.as_str()).collect();
-        ensure!(missing.is_empty(), "the restored etcd is not ready on {}: see slipway status", missing.join(", "));
+        ensure!(
+            missing.is_empty(),
+            "the restored etcd is not ready on {}: see slipway status",
+            missing.join(", ")
+        );
         Ok(())
     }
 
     /// Waits until API servers serve the restored data. Until then, nodes could still read the old data from their caches.
     async fn restart_api(&self) -> Result<()> {
         let restarted = self.restart(&self.with(&[Part::ControlPlane]), API_SERVER).await;
-        ensure!(!restarted.machines.is_empty(), "no control plane answers: switch one on, and see slipway status");
+        ensure!(
+            !restarted.machines.is_empty(),
+            "no control plane answers: switch one on, and see slipway status"
+        );
         wait(async || {
-            for (Machine { name, .. }, reply) in self.send::<Status>(&restarted, &ApiRequest::new(Verb::Status)).await {
+            for (Machine { name, .. }, reply) in
+                self.send::<Status>(&restarted, &ApiRequest::new(Verb::Status)).await
+            {
                 if reply?.waiting_for.iter().any(|service| service == API_SERVER) {
-                    bail!("the API server of {name} is not ready: see slipway logs {API_SERVER} --node {name}");
+                    bail!(
+                        "the API server of {name} is not ready: see slipway logs {API_SERVER} --node {name}"
+                    );
                 }
             }
             Ok(())
@@ -128,10 +144,14 @@ impl Restore<'_> {
     /// Restarts a service, and returns the machines that did so. Those that are off need no restart.
     async fn restart(&self, target: &Target, service: &str) -> Target {
         let mut machines = Vec::new();
-        for (machine, reply) in self.send::<Accepted>(target, &ApiRequest::for_service(Verb::Restart, service)).await {
+        for (machine, reply) in
+            self.send::<Accepted>(target, &ApiRequest::for_service(Verb::Restart, service)).await
+        {
             match reply {
                 Ok(_) => machines.push(machine),
-                Err(error) => self.fleet.progress.note(&format!("restarting {service} on {}: {error:#}", machine.name)),
+                Err(error) => {
+                    self.fleet.progress.note(&format!("restarting {service} on {}: {error:#}", machine.name))
+                }
             }
         }
         Target { machines, ..target.clone() }
@@ -144,7 +164,11 @@ impl Restore<'_> {
         target
     }
 
-    async fn send<T: DeserializeOwned + Send + 'static>(&self, target: &Target, request: &ApiRequest) -> Vec<fan_out::Reply<T>> {
+    async fn send<T: DeserializeOwned + Send + 'static>(
+        &self,
+        target: &Target,
+        request: &ApiRequest,
+    ) -> Vec<fan_out::Reply<T>> {
         fan_out::send(target, request, self.connect_timeout).all().await
     }
 }

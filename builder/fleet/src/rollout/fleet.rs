@@ -103,7 +103,9 @@ impl Fleet {
             return;
         }
         let Some(api) = &self.api else {
-            return self.progress.note(&format!("{WITHOUT_API}: there is no kubeconfig for the Kubernetes API"));
+            return self
+                .progress
+                .note(&format!("{WITHOUT_API}: there is no kubeconfig for the Kubernetes API"));
         };
         let task = self.progress.detail("wait", "for the Kubernetes API", Amount::Unknown);
         let asking = timeout(API_TIMEOUT, lock::create(api));

@@ -88,9 +88,13 @@ pub async fn roll_back(fleet: &Fleet, machine: &Machine) -> Result<String> {
     let before: Upgrade = ask(&fleet.target, machine, Verb::Upgrade).await?;
     let boot = async { ask::<Accepted>(&fleet.target, machine, Verb::UpgradeRollback).await.map(drop) };
     let look = async || {
-        let Ok(found) = ask::<Upgrade>(&fleet.target, machine, Verb::Upgrade).await else { return rebooting() };
+        let Ok(found) = ask::<Upgrade>(&fleet.target, machine, Verb::Upgrade).await else {
+            return rebooting();
+        };
         match ask::<Status>(&fleet.target, machine, Verb::Status).await {
-            Ok(status) if found.generation != before.generation => health(&status).map_break(|()| Ok(found.version)),
+            Ok(status) if found.generation != before.generation => {
+                health(&status).map_break(|()| Ok(found.version))
+            }
             _ => rebooting(),
         }
     };

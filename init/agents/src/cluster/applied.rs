@@ -82,7 +82,8 @@ impl Applied {
         let data = config_map.get("data").and_then(|data| Data::deserialize(data).ok()).unwrap_or_default();
         let mut owned = data.owned.lines();
         let entry = |path: &str| {
-            let (uid, digest) = owned.next().and_then(|line| line.split_once(' ')).unwrap_or((UNKNOWN, UNKNOWN));
+            let (uid, digest) =
+                owned.next().and_then(|line| line.split_once(' ')).unwrap_or((UNKNOWN, UNKNOWN));
             let [uid, digest] = [uid, digest].map(|text| (text != UNKNOWN).then(|| text.to_owned()));
             (Identity::of(path), Entry { path: path.to_owned(), uid, digest })
         };
@@ -171,7 +172,9 @@ mod tests {
     use super::*;
 
     fn of_release(paths: &[&str]) -> Applied {
-        Applied::parse(&json!({ "data": { "serial": "3", "built": "10", "manifests": "1f", "objects": paths.join("\n") } }))
+        Applied::parse(
+            &json!({ "data": { "serial": "3", "built": "10", "manifests": "1f", "objects": paths.join("\n") } }),
+        )
     }
 
     #[test]
@@ -179,7 +182,10 @@ mod tests {
         let mut applied = of_release(&["/api/v1/namespaces/a/services/b", "/api/v1/nodes/c"]);
         assert_eq!((applied.serial, applied.objects.len(), &*applied.manifests), (3, 2, "1f"));
         let path = "/apis/x/v1/pools/d";
-        applied.set(path, Some(Entry { path: path.to_owned(), uid: Some("u".into()), digest: Some("d".into()) }));
+        applied.set(
+            path,
+            Some(Entry { path: path.to_owned(), uid: Some("u".into()), digest: Some("d".into()) }),
+        );
         for refused in [None, Some(vec![]), Some(vec!["a".to_owned(), "b".to_owned()])] {
             applied.refused = refused;
             assert_eq!(Applied::parse(&applied.object(None).body), applied);
@@ -204,7 +210,8 @@ mod tests {
             "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/pools.example",
             "/apis/example/v1beta1/namespaces/a/databases/shop",
         ]);
-        let obsolete = applied.obsolete(&[Identity::of("/apis/example/v1/namespaces/a/databases/shop")].into());
+        let obsolete =
+            applied.obsolete(&[Identity::of("/apis/example/v1/namespaces/a/databases/shop")].into());
         assert_eq!(obsolete.iter().map(|entry| &entry.path).collect::<Vec<_>>(), [gone]);
     }
 }

@@ -127,7 +127,9 @@ impl Api {
     }
 
     pub(super) async fn find_metadata(&mut self, path: &str) -> Result<Option<Metadata>, ApiError> {
-        existing(self.request(Method::GET, path, None, OBJECT_METADATA).await.map(|found| Metadata::of(&found)))
+        existing(
+            self.request(Method::GET, path, None, OBJECT_METADATA).await.map(|found| Metadata::of(&found)),
+        )
     }
 
     /// Gets a list with the metadata of its objects only.
@@ -180,7 +182,10 @@ impl Api {
     }
 
     /// Separates the refusal of one request, which is the inner error, from a failure of the connection.
-    pub(super) async fn tolerate<T>(&mut self, outcome: Result<T, ApiError>) -> Result<Result<T, ApiError>, ApiError> {
+    pub(super) async fn tolerate<T>(
+        &mut self,
+        outcome: Result<T, ApiError>,
+    ) -> Result<Result<T, ApiError>, ApiError> {
         let error = match outcome {
             Ok(value) => return Ok(Ok(value)),
             // The API server waits for a webhook. The connection cannot be used again.

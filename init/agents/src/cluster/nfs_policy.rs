@@ -59,7 +59,10 @@ mod tests {
     #[test]
     fn by_default_only_privileged_namespaces_and_kube_system_are_left_out() {
         let selector = unprivileged(&pod_security(&config(Part::ControlPlane)));
-        assert_eq!((&selector[0]["operator"], &selector[0]["values"]), (&json!("NotIn"), &json!(["privileged"])));
+        assert_eq!(
+            (&selector[0]["operator"], &selector[0]["values"]),
+            (&json!("NotIn"), &json!(["privileged"]))
+        );
         assert_eq!(selector[1]["values"], json!(["kube-system"]));
     }
 }

@@ -82,7 +82,10 @@ mod tests {
     fn the_operator_changes_fields_of_an_addon_and_replaces_an_own_object() {
         let (first, second) = (json!({ "a": "1", "b": "1" }), json!({ "b": "2" }));
         let manifests = [("own", &first), ("addon", &second), ("own", &second)];
-        let all = all(vec![config_map("addon", &first)], manifests.map(|(name, data)| config_map(name, data)).into());
+        let all = all(
+            vec![config_map("addon", &first)],
+            manifests.map(|(name, data)| config_map(name, data)).into(),
+        );
         let found: Vec<_> = all.iter().map(|object| (object.origin, object.body["data"].clone())).collect();
         assert_eq!(found, [(Origin::Addon, json!({ "a": "1", "b": "2" })), (Origin::Operator, second)]);
         assert_eq!(all[0].digest.len(), 32);

@@ -27,7 +27,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         "a restore replaces the data of all members: leave --node out"
     );
     snapshot::open(&args.file)?;
-    let restore = Restore { fleet: &fleet, snapshot: &args.file, connect_timeout: args.target.connect_timeout() };
+    let restore =
+        Restore { fleet: &fleet, snapshot: &args.file, connect_timeout: args.target.connect_timeout() };
     let names = runtime()?.block_on(restore.run())?;
     if context.json {
         return print::line(json!({ "restored": names }));

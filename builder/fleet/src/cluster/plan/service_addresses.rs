@@ -18,9 +18,14 @@ pub(super) fn check(
     errors: &mut Diagnostics<'_>,
 ) {
     let ranges = metallb.and_then(|settings| settings.get("addresses")).and_then(toml::Value::as_array);
-    let subnets = [(plan.network.pods, "pods"), (plan.network.services, "Services")].map(|(subnet, owner)| {
-        (IpAddr::V4(subnet.network()), IpAddr::V4(subnet.broadcast()), format!("{subnet}, the subnet of {owner}"))
-    });
+    let subnets =
+        [(plan.network.pods, "pods"), (plan.network.services, "Services")].map(|(subnet, owner)| {
+            (
+                IpAddr::V4(subnet.network()),
+                IpAddr::V4(subnet.broadcast()),
+                format!("{subnet}, the subnet of {owner}"),
+            )
+        });
     let mut taken = Vec::from(subnets);
     for range in ranges.into_iter().flatten().filter_map(toml::Value::as_str) {
         let Some((first, last)) = ends(range) else {

@@ -197,10 +197,14 @@ impl Pass<'_> {
         self.save().await?;
         let mut refused = Vec::new();
         for ((object, path), before) in objects.into_iter().zip(before) {
-            let outcome = self.api.apply(&Object { path: path.clone(), body: object.body.clone(), editable: None }).await;
+            let outcome = self
+                .api
+                .apply(&Object { path: path.clone(), body: object.body.clone(), editable: None })
+                .await;
             match self.api.tolerate(outcome).await? {
                 Ok(Metadata { uid, .. }) => {
-                    let entry = Entry { path: path.clone(), uid: Some(uid), digest: Some(object.digest.clone()) };
+                    let entry =
+                        Entry { path: path.clone(), uid: Some(uid), digest: Some(object.digest.clone()) };
                     self.record.set(&path, Some(entry));
                 }
                 Err(error) => {

@@ -25,8 +25,11 @@ struct Server {
 impl Server {
     fn reply(&mut self, method: &str, path: &str, mut body: Value) -> (StatusCode, Value) {
         let refusal = |status| (status, json!({ "message": "no" }));
-        let found = |object: Option<&Value>| object.map_or(refusal(StatusCode::NOT_FOUND), |it| (StatusCode::OK, it.clone()));
-        let resource = |name, kind| json!({ "resources": [{ "name": name, "kind": kind, "namespaced": true }] });
+        let found = |object: Option<&Value>| {
+            object.map_or(refusal(StatusCode::NOT_FOUND), |it| (StatusCode::OK, it.clone()))
+        };
+        let resource =
+            |name, kind| json!({ "resources": [{ "name": name, "kind": kind, "namespaced": true }] });
         match &mut self.requests_left {
             Some(0) => return refusal(StatusCode::SERVICE_UNAVAILABLE),
             Some(left) => *left -= 1,
@@ -50,7 +53,10 @@ impl Server {
             ("GET", _) => found(self.objects.get(name)),
             ("PATCH", _) if body["data"] == INVALID => refusal(StatusCode::UNPROCESSABLE_ENTITY),
             ("PATCH", _) => {
-                let uid = self.objects.get(name).map_or(json!(self.counter.to_string()), |it| it["metadata"]["uid"].clone());
+                let uid = self
+                    .objects
+                    .get(name)
+                    .map_or(json!(self.counter.to_string()), |it| it["metadata"]["uid"].clone());
                 body["metadata"] = json!({ "uid": uid, "managedFields": [{ "manager": "slipway" }] });
                 self.writes.push(name.to_owned());
                 self.objects.insert(name.to_owned(), body.clone());
@@ -105,7 +111,8 @@ impl Scene {
         };
         self.server().writes.clear();
         let server = Arc::clone(&self.server);
-        let reply = move |method: &str, path: &str, body: Value| server.lock().unwrap().reply(method, path, body);
+        let reply =
+            move |method: &str, path: &str, body: Value| server.lock().unwrap().reply(method, path, body);
         with_api(reply, async |mut api| extras.apply(&mut api).await)
     }
 }
@@ -166,7 +173,8 @@ fn the_record_of_an_earlier_release_applies_nothing_again_and_deletes_only_own_o
     let files = [map("a", 1), map("b", 1)];
     scene.apply(&[], &[&files[..], &[map("base", 1)]].concat()).unwrap();
     scene.server().replace("helm");
-    let paths = ["a", "b", "base", "helm"].map(|name| format!("/api/v1/namespaces/default/configmaps/{name}"));
+    let paths =
+        ["a", "b", "base", "helm"].map(|name| format!("/api/v1/namespaces/default/configmaps/{name}"));
     let data = json!({ "serial": "1", "built": "1", "manifests": json!(files).to_string(), "objects": paths.join("\n") });
     scene.server().record.as_mut().unwrap()["data"] = data;
     scene.apply(&[], &files).unwrap();
