@@ -3,18 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use anyhow::Context as _;
 use clap::{Parser, Subcommand};
-use images::build::{BuildContext, Options};
-use images::lock::Lock;
-use images::profile::{Catalog, Profiles};
-use images::store::Store;
 use progress::Progress;
 
 pub mod build;
 pub mod cluster;
 pub mod completion;
 pub mod config;
+mod context;
 pub mod fetch;
 mod freshness;
 pub mod inspect;
@@ -29,6 +25,7 @@ mod sources;
 mod sys;
 pub mod verify;
 
+pub use context::Context;
 pub use sys::die_of_broken_pipe;
 
 /// `0.1.0`, followed by the commit in programs of a release.
@@ -156,91 +153,6 @@ fn images_beside(program: &Path) -> Option<PathBuf> {
     Some(program.parent()?.join("images")).filter(|images| images.is_dir())
 }
 
-/// Settings that all commands share.
-#[derive(Debug)]
-pub struct Context {
-    pub json: bool,
-    /// The number of `-v` options.
-    pub verbose: u8,
-    pub progress: Progress,
-    root: Option<PathBuf>,
-    store: Option<PathBuf>,
-    downloads: mirror::MirrorArgs,
-}
-
-impl Context {
-    /// The named directory with `profiles/`, or the one that contains the working directory.
-    pub fn checkout(&self) -> anyhow::Result<Option<PathBuf>> {
-        if let Some(root) = &self.root {
-            let root = std::path::absolute(root)
-                .with_context(|| format!("finding the directory {}", root.display()))?;
-            return Ok(Some(root));
-        }
-        // A removed working directory is in no checkout.
-        let here = std::env::current_dir().unwrap_or_default();
-        let is_checkout = |directory: &&Path| directory.join("profiles/components").is_dir();
-        Ok(here.ancestors().find(is_checkout).map(Path::to_path_buf))
-    }
-
-    /// The profiles of the checkout, or else those in this program.
-    pub fn profiles(&self) -> anyhow::Result<Profiles> {
-        let root = match self.checkout()? {
-            Some(root) => root,
-            None => sources::unpack(&self.store()?)?,
-        };
-        Ok(Profiles::load(&root)?)
-    }
-
-    /// The roles and add-ons of the profiles. Needs no store.
-    pub fn catalog(&self) -> anyhow::Result<Catalog> {
-        let Some(root) = self.checkout()? else { return Ok(Catalog::shipped()?) };
-        let Profiles { roles, addons, .. } = Profiles::load(&root)?;
-        Ok(Catalog { roles, addons })
-    }
-
-    /// The user's options for downloads.
-    #[must_use]
-    pub fn options(&self) -> Options {
-        self.downloads.clone().options()
-    }
-
-    /// What downloads and builds need.
-    pub fn build(&self, options: Options) -> anyhow::Result<BuildContext> {
-        let profiles = self.profiles()?;
-        let lock = Lock::load(&profiles.lock_path())?;
-        Ok(BuildContext::new(profiles, lock, self.store()?, self.progress.clone(), options))
-    }
-
-    pub fn store(&self) -> anyhow::Result<Store> {
-        Ok(match &self.store {
-            Some(directory) => Store::open(directory)?,
-            None => Store::open(&Store::default_directory()?)?,
-        })
-    }
-
-    /// Logs to stderr: warnings, or more with `-v`.
-    pub fn start_logging(&self) {
-        let level = match self.verbose {
-            0 => tracing::Level::WARN,
-            1 => tracing::Level::DEBUG,
-            _ => tracing::Level::TRACE,
-        };
-        tracing_subscriber::fmt()
-            .with_writer(self.progress.log_writer())
-            .with_max_level(level)
-            .with_target(self.verbose > 1)
-            .without_time()
-            .init();
-    }
-
-    /// Prints the error that ended the command.
-    pub fn report(&self, error: &anyhow::Error) {
-        let text = format!("{error:#}");
-        // The JSON document on stdout is complete and already has each machine's error.
-        if error.is::<node::Failed>() { self.progress.complain(&text) } else { self.progress.error(&text) }
-    }
-}
-
 #[cfg(test)]
 fn demo() -> fleet::cluster::Plan {
     plan_of(fleet::cluster::examples::DEMO)
@@ -249,7 +161,7 @@ fn demo() -> fleet::cluster::Plan {
 /// Parses a description that refers to the roles of this repository.
 #[cfg(test)]
 fn plan_of(description: &str) -> fleet::cluster::Plan {
-    fleet::cluster::Plan::parse(description, &Catalog::shipped().unwrap()).unwrap()
+    fleet::cluster::Plan::parse(description, &images::profile::Catalog::shipped().unwrap()).unwrap()
 }
 
 #[cfg(test)]

@@ -8,14 +8,17 @@ use anyhow::{Context, Result, bail};
 use walkdir::WalkDir;
 
 /// Allowed dependencies between packages of the workspace.
-const DEPENDENCIES: [(&str, &[&str]); 23] = [
+const DEPENDENCIES: [(&str, &[&str]); 26] = [
     (
         "slipway",
         &[
+            "dashboard",
             "fleet",
             "image-format",
             "images",
             "lab",
+            "lab-boot",
+            "lab-registry",
             "machine-config",
             "node-api",
             "progress",
@@ -25,6 +28,9 @@ const DEPENDENCIES: [(&str, &[&str]); 23] = [
     ),
     ("fleet", &["image-format", "images", "machine-config", "node-api", "progress", "trust"]),
     ("images", &["image-format", "machine-config", "node-api", "progress", "trust"]),
+    ("dashboard", &["fleet"]),
+    ("lab-boot", &["image-format", "lab"]),
+    ("lab-registry", &["image-format"]),
     ("progress", &[]),
     ("image-format", &[]),
     ("serve", &["machine-config", "trust"]),

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use lab::{CRASH_LIMIT, CRASH_WINDOW, LabName, MachineStatus, Off, PowerState};
+use lab_boot::log::BootLog;
 
-use super::boot_log::BootLog;
 use super::status::services;
 
 /// Boots without success before a machine counts as failed. Under QEMU a panic restarts the guest in place, so that only

@@ -8,12 +8,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use fleet::monitor::pods::{self, Phase, Pod};
 use indicatif::HumanBytes;
 use lab::{LabDir, LabName};
+use lab_registry::ImageStore;
+use lab_registry::archive::Archive;
+use lab_registry::room::{self, Before};
 use progress::{Amount, Outcome};
 use serde_json::{Value, json};
 
-use super::images::ImageStore;
-use super::images::archive::Archive;
-use super::images::room::{self, Before};
 use super::{find_lab, kubectl, labs};
 use crate::Context;
 
@@ -39,7 +39,7 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
     let lab = find_lab(&labs, args.lab.as_ref())?;
     labs.open(&lab)?;
     let dir = labs.dir(&lab);
-    let store = ImageStore::of(&dir);
+    let store = ImageStore::of(dir.path());
     let before = Before::new(&store)?;
     let mut loaded = Vec::new();
     for path in &args.images {

@@ -1,8 +1,6 @@
 //! `slipway lab`: a cluster of virtual machines on this host, without root and without KVM.
 
 mod artifacts;
-mod boot_loader;
-mod boot_log;
 mod cables;
 mod console;
 mod cpus;
@@ -12,7 +10,6 @@ mod failure;
 mod fault;
 mod forward;
 mod hardware;
-mod images;
 mod kubeconfig;
 mod kubectl;
 mod list;
@@ -112,11 +109,11 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 fn supervise(directory: &Path, publish: &[u16]) -> Result<()> {
-    let images = images::ImageStore::of(&lab::LabDir::at(directory));
+    let images = lab_registry::ImageStore::of(directory);
     let registry = HostService {
-        port: images::registry::PORT,
+        port: lab_registry::server::PORT,
         protocol: Protocol::Tcp,
-        address: images::registry::start(images)?,
+        address: lab_registry::server::start(images)?,
     };
     let mut services = vec![registry];
     services.extend(publish.iter().map(|port| HostService {
@@ -125,7 +122,7 @@ fn supervise(directory: &Path, publish: &[u16]) -> Result<()> {
         address: (Ipv4Addr::LOCALHOST, *port).into(),
     }));
     services.extend(network_boot::start(&lab::LabDir::at(directory))?);
-    lab::supervise(directory, &services, boot_loader::select)
+    lab::supervise(directory, &services, lab_boot::loader::select)
         .with_context(|| format!("running the lab in {}", directory.display()))
 }
 

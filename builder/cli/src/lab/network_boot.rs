@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use lab::{Boot, HostService, LabDir, MachineSpec, Protocol};
+use lab_registry::server as registry;
 use serde_json::Value;
 
-use super::images::registry;
 use super::record::UpRecord;
 
 /// The port of the gateway for HTTP.

@@ -8,12 +8,12 @@ use anyhow::{Context as _, Result, bail};
 use fleet::cluster::Plan;
 use fleet::cluster::plan::PlannedMachine;
 use lab::{DriverSpec, ForwardSpec, LabName, LabSpec, MachineSpec, Network};
+use lab_registry::server as registry;
 use machine_config::link::Traffic;
 use machine_config::{Part, RoleName, time_server};
 
 use super::artifacts::Artifacts;
 use super::hardware::{self, HardwareArgs};
-use super::images::registry;
 use super::{cables, cpus};
 
 /// The image with the signed config.

@@ -5,9 +5,9 @@ use anyhow::{Context as _, Result};
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use lab::{Error, LabDir, LabName, LabStatus, PowerState};
+use lab_boot::log::BootLog;
 use serde_json::{Value, json};
 
-use super::boot_log::BootLog;
 use super::record::{UpRecord, kubeconfig_path};
 use super::{LabArg, labs};
 use crate::Context;

@@ -3,9 +3,9 @@
 //! The times are from the console, by the machine's clock, except Ready, which `slipway lab up` has seen in the API.
 
 use anyhow::Result;
+use lab_boot::log::BootLog;
 use serde_json::json;
 
-use super::boot_log::BootLog;
 use super::record::UpRecord;
 use super::status::boot_logs;
 use super::{LabArg, labs};

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use lab::{LabDir, Labs};
+use lab_boot::log::BootLog;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use progress::{Amount, Outcome, Task};
 use serde_json::Value;
 
-use super::boot_log::BootLog;
 use super::failure::{self, MachineReport};
 use super::record::{UpRecord, kubeconfig_path};
 use super::status::services;

@@ -50,18 +50,18 @@ const HEADERS: [(&str, &str); 7] = [
 ];
 
 #[derive(Debug)]
-pub(super) struct Server {
-    pub guard: Guard,
-    pub monitor: Monitor,
+pub struct Server {
+    guard: Guard,
+    monitor: Monitor,
     overview: Mutex<Option<(Instant, Bytes)>>,
 }
 
 impl Server {
-    pub(super) fn new(guard: Guard, monitor: Monitor) -> Self {
+    pub fn new(guard: Guard, monitor: Monitor) -> Self {
         Self { guard, monitor, overview: Mutex::new(None) }
     }
 
-    pub(super) async fn run(self: Arc<Self>, listener: TcpListener) -> Result<()> {
+    pub async fn run(self: Arc<Self>, listener: TcpListener) -> Result<()> {
         let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {
             let permit = Arc::clone(&room).acquire_owned().await.context("waiting for other connections")?;

@@ -267,7 +267,7 @@ mod tests {
     /// Imports an archive, and returns the names and the manifest of the last one.
     fn import(path: &Path) -> Result<(Vec<String>, serde_json::Value)> {
         let directory = tempfile::tempdir()?;
-        let store = ImageStore::of(&lab::LabDir::at(directory.path()));
+        let store = ImageStore::of(directory.path());
         let names = Archive::open(path, &store, &|_| ())?.import(&store, &|_| ())?;
         let (_, manifest) = store.names()?.pop_last().context("no image")?;
         let digest = manifest.digest.strip_prefix("sha256:").context("no digest")?.parse()?;

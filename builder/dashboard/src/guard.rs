@@ -10,7 +10,7 @@ use hyper::{Method, StatusCode};
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 #[derive(Debug)]
-pub(super) struct Guard {
+pub struct Guard {
     port: u16,
     token: String,
     /// Works once. Other users can read the address with which a browser was started.
@@ -18,7 +18,7 @@ pub(super) struct Guard {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     /// The dashboard changes nothing.
     Method,
     /// The `Host` header has another name, for example after DNS rebinding.
@@ -29,7 +29,7 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    pub(super) const fn status(self) -> StatusCode {
+    pub(crate) const fn status(self) -> StatusCode {
         match self {
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::Host | Self::Origin => StatusCode::FORBIDDEN,
@@ -39,23 +39,23 @@ impl Refusal {
 }
 
 impl Guard {
-    pub(super) fn new(port: u16) -> Result<Self> {
+    pub fn new(port: u16) -> Result<Self> {
         Ok(Self { port, token: random()?, ticket: Mutex::new(Some(random()?)) })
     }
 
     /// The page's address with the token. Browsers never send the part after `#`.
-    pub(super) fn address(&self) -> String {
+    pub fn address(&self) -> String {
         format!("http://127.0.0.1:{}/#{}", self.port, self.token)
     }
 
     /// An address that works once.
-    pub(super) fn single_use_address(&self) -> Option<String> {
+    pub fn single_use_address(&self) -> Option<String> {
         let ticket = self.ticket.lock().unwrap_or_else(PoisonError::into_inner);
         Some(format!("http://127.0.0.1:{}/#{}", self.port, ticket.as_ref()?))
     }
 
     /// Checks a request for the page itself, which contains no data.
-    pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), Refusal> {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return Err(Refusal::Method);
         }
@@ -70,13 +70,13 @@ impl Guard {
     }
 
     /// Checks a request for data.
-    pub(super) fn check_data(&self, method: &Method, headers: &HeaderMap) -> Result<(), Refusal> {
+    pub(crate) fn check_data(&self, method: &Method, headers: &HeaderMap) -> Result<(), Refusal> {
         self.check_page(method, headers)?;
         if is_same(key(headers)?, &self.token) { Ok(()) } else { Err(Refusal::Token) }
     }
 
     /// Returns the token for a key from an address.
-    pub(super) fn redeem(&self, method: &Method, headers: &HeaderMap) -> Result<&str, Refusal> {
+    pub(crate) fn redeem(&self, method: &Method, headers: &HeaderMap) -> Result<&str, Refusal> {
         self.check_page(method, headers)?;
         let key = key(headers)?;
         let mut ticket = self.ticket.lock().unwrap_or_else(PoisonError::into_inner);

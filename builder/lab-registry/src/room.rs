@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn only_new_layers_need_room_and_a_refused_image_leaves_no_trace() {
         let directory = tempfile::tempdir().unwrap();
-        let store = ImageStore::of(&lab::LabDir::at(directory.path()));
+        let store = ImageStore::of(directory.path());
         let old = Before::new(&store).unwrap();
         store.add_blob(&mut Cursor::new(vec![1; 1000]), |_| ()).unwrap();
         assert_eq!(old.needed(&store).unwrap(), 2000);

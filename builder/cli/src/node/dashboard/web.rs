@@ -1,20 +1,16 @@
 //! `slipway dashboard --web`: the cluster as a page in the browser of this computer.
 
-mod guard;
-mod server;
-
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use dashboard::{Guard, Server};
 use fleet::monitor::Monitor;
 use tokio::net::TcpListener;
 
 use crate::node::target_args::TargetArgs;
 use crate::node::{print, runtime};
-use guard::Guard;
-use server::Server;
 
 pub(super) fn run(args: &TargetArgs, port: u16) -> Result<()> {
     let target = args.load()?;

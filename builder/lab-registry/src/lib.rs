@@ -1,18 +1,17 @@
-//! The images of `slipway lab load`. They are in the lab's directory, and `registry` serves them to the machines.
+//! The images of `slipway lab load`. They are in the lab's directory, and `server` serves them to the machines.
 
 pub mod archive;
 mod compressed;
-pub mod registry;
 pub mod room;
+pub mod server;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use image_format::Digest;
-use lab::LabDir;
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
@@ -32,8 +31,8 @@ pub struct Manifest {
 }
 
 impl ImageStore {
-    pub fn of(lab: &LabDir) -> Self {
-        Self { directory: lab.path().join("images.oci") }
+    pub fn of(lab: &Path) -> Self {
+        Self { directory: lab.join("images.oci") }
     }
 
     /// The manifests by full image name.

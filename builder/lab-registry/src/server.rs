@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn images_are_served_by_name_and_by_digest_and_others_are_not_found() {
         let directory = tempfile::tempdir().unwrap();
-        let images = ImageStore::of(&lab::LabDir::at(directory.path()));
+        let images = ImageStore::of(directory.path());
         let (digest, _) = images.add_blob(&mut Cursor::new("{}"), |_| ()).unwrap();
         let manifest = Manifest { digest: format!("sha256:{digest}"), media_type: "a/manifest".to_owned() };
         images.add_name("host:1/me/app:2".to_owned(), manifest).unwrap();
