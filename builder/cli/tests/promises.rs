@@ -220,7 +220,7 @@ fn json_output_has_the_fields_of_every_release() {
 fn descriptions_and_profiles_of_every_release_are_read() {
     let catalog = Catalog::shipped().unwrap();
     for sample in samples("every-key.toml") {
-        let description = directory::read_description(&sample).unwrap();
+        let description = fleet::cluster::text::read(&sample).unwrap();
         Plan::parse(&description, &catalog).unwrap_or_else(|error| panic!("{}", error.in_file(&sample)));
     }
     for sample in samples("profiles") {

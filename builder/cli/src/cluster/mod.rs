@@ -144,7 +144,7 @@ fn change_with(
 }
 
 fn new(args: New, context: &Context) -> Result<()> {
-    let text = directory::read_description(&args.plan)?;
+    let text = fleet::cluster::text::read(&args.plan)?;
     let mut plan = Plan::parse(&text, &context.catalog()?)
         .map_err(|error| anyhow!("{}", error.in_file(&args.plan)))
         .context("checking the cluster's description")?;

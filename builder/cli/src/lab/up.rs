@@ -9,7 +9,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use fleet::cluster::directory::read_description;
 use fleet::cluster::private_file::{self, Readers};
 use fleet::cluster::{Plan, keys};
 use jiff::Timestamp;
@@ -287,7 +286,7 @@ fn description(cluster: Option<&Path>, topology: Topology) -> Result<String> {
         None => Ok(topology.description().to_owned()),
         Some(directory) => {
             let path = directory.join(DESCRIPTION);
-            read_description(&path).context("make this file with: slipway cluster new")
+            fleet::cluster::text::read(&path).context("make this file with: slipway cluster new")
         }
     }
 }

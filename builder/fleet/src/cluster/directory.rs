@@ -11,7 +11,7 @@ use trust::envelope::{self, PublicKey};
 use trust::signing::SigningKey;
 
 use super::private_file::{self, Readers};
-use super::{Plan, Secrets, files, format0};
+use super::{Plan, Secrets, files, format0, text};
 
 pub use super::format0::BACKUP;
 
@@ -20,29 +20,10 @@ const SECRETS: &str = "secrets.toml";
 
 pub fn read_plan(directory: &Path, catalog: &Catalog) -> Result<Plan> {
     let path = directory.join(PLAN);
-    let text = read_description(&path).context("slipway cluster new writes this file")?;
+    let text = text::read(&path).context("slipway cluster new writes this file")?;
     let mut plan = Plan::parse(&text, catalog).map_err(|error| anyhow!("{}", error.in_file(&path)))?;
     files::read(directory, &mut plan)?;
     Ok(plan)
-}
-
-/// Reads a description. Some editors on Windows write UTF-16, or a byte order mark.
-pub fn read_description(path: &Path) -> Result<String> {
-    let bytes = fs::read(path).with_context(|| format!("reading {}", path.display()))?;
-    decode(&bytes).with_context(|| format!("reading {}: it is not UTF-8: save it as UTF-8", path.display()))
-}
-
-fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, _) = bytes.as_chunks::<2>();
-        String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>()).ok()
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
-        bytes => String::from_utf8(bytes.to_vec()).ok(),
-    }
 }
 
 pub fn write_plan(directory: &Path, text: &str) -> Result<()> {
@@ -144,21 +125,4 @@ fn read_signed_by(directory: &Path, key: Option<&PublicKey>) -> Result<BTreeMap<
         configs.insert(config.header.machine.clone(), config);
     }
     Ok(configs)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn descriptions_may_have_a_byte_order_mark() {
-        let text = "name = \"ä\"\r\n";
-        let units = || text.encode_utf16();
-        let little: Vec<u8> = [0xff, 0xfe].into_iter().chain(units().flat_map(u16::to_le_bytes)).collect();
-        let big: Vec<u8> = [0xfe, 0xff].into_iter().chain(units().flat_map(u16::to_be_bytes)).collect();
-        for bytes in [text.as_bytes(), &[b"\xef\xbb\xbf", text.as_bytes()].concat(), &little, &big] {
-            assert_eq!(decode(bytes).as_deref(), Some(text));
-        }
-        assert_eq!(decode(b"\xe4"), None);
-    }
 }

@@ -6,47 +6,16 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use machine_config::pem::Certificate;
 use machine_config::programs::{AUDIT_POLICY, POD_SECURITY};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::directory::read_description;
 use super::known_settings::Known;
 use super::manifests::{self, ManifestFile};
 use super::plan::{Plan, is_whole};
+use super::text;
 
 /// Of the files of `[files]` together, which are in the configs of machines.
 const SIZE_MAX: u64 = 128 * 1024;
 const DNS_CONFIG_MAP: &str = "coredns-custom";
-
-#[derive(Debug, Clone, Default, PartialEq, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
-pub struct Files {
-    /// A Policy of `audit.k8s.io/v1`. Default: the metadata of all requests, except health checks and leases.
-    #[schemars(example = &"audit.yaml")]
-    audit_policy: Option<PathBuf>,
-    /// A PodSecurityConfiguration with defaults and exemptions. It overrides `pod-security` of `[kubernetes]`.
-    #[schemars(example = &"pod-security.yaml")]
-    pod_security: Option<PathBuf>,
-    /// Server blocks of CoreDNS for your own domains.
-    #[schemars(example = &"Corefile")]
-    coredns: Option<PathBuf>,
-    /// PEM files with CAs for registries, the login server and a proxy that inspects TLS, besides the public ones.
-    #[schemars(example = ["company-ca.pem"])]
-    certificates: Vec<PathBuf>,
-    /// Paths and texts, after [`read`].
-    #[serde(skip)]
-    pub(super) texts: Vec<(PathBuf, String)>,
-}
-
-impl Files {
-    pub(super) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
-        [&self.audit_policy, &self.pod_security, &self.coredns]
-            .into_iter()
-            .flatten()
-            .chain(&self.certificates)
-    }
-}
 
 /// Completes `plan` with the files below `directory`.
 pub fn read(directory: &Path, plan: &mut Plan) -> Result<()> {
@@ -57,7 +26,7 @@ pub fn read(directory: &Path, plan: &mut Plan) -> Result<()> {
     ensure!(size <= SIZE_MAX, "the files of [files] have {size} bytes together, {SIZE_MAX} at most");
     let mut add = |name: &PathBuf, add: fn(&Path, &str, &mut Plan) -> Result<()>| {
         let path = directory.join(name);
-        let text = read_description(&path).context("[files] of the cluster's description names it")?;
+        let text = text::read(&path).context("[files] of the cluster's description names it")?;
         add(name, &text, plan).with_context(|| format!("reading {}", path.display()))?;
         plan.files.texts.push((name.clone(), text));
         anyhow::Ok(())

@@ -16,7 +16,7 @@ use machine_config::machine::Manifests;
 use machine_config::pem::Secret;
 use serde_json::Value;
 
-use super::directory::read_description;
+use super::text;
 
 /// Of all files together, compressed. A signed config has room for them and for a few hundred machines.
 const SIZE_MAX: usize = 700 * 1024;
@@ -63,7 +63,7 @@ pub fn read(directory: &Path, files: &mut [ManifestFile]) -> Result<()> {
             "with {}, the files of `manifests` have more than {TEXT_MIB_MAX} MiB: use kubectl apply for large ones",
             path.display()
         );
-        file.text = read_description(&path).context("`manifests` of the cluster's description names it")?;
+        file.text = text::read(&path).context("`manifests` of the cluster's description names it")?;
         file.objects =
             images::objects::parse(&file.text).map_err(|error| anyhow!("{}: {error}", path.display()))?;
     }

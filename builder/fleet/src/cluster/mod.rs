@@ -19,6 +19,7 @@ pub mod node_api;
 pub mod plan;
 pub mod private_file;
 pub mod secrets;
+pub mod text;
 pub mod update;
 
 pub use plan::Plan;

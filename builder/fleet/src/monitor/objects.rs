@@ -38,6 +38,7 @@ pub enum Object {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
     pub alarms: Vec<Alarm>,
+    pub is_ready: bool,
     pub is_cordoned: bool,
     pub kubelet: String,
 }
@@ -91,6 +92,7 @@ fn parse(kind: &str, object: &Value) -> Object {
     match kind {
         "Node" => Object::Node(Node {
             alarms: node::alarms(object),
+            is_ready: node::is_ready(object),
             is_cordoned: object["spec"]["unschedulable"] == true,
             kubelet: object["status"]["nodeInfo"]["kubeletVersion"].as_str().unwrap_or_default().to_owned(),
         }),

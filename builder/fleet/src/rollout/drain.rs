@@ -8,6 +8,7 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use crate::kubernetes::node::is_ready;
 use crate::kubernetes::{Kubernetes, KubernetesError};
 
 /// Set on Nodes that an upgrade has cordoned. Others stay as their operator left them.
@@ -39,11 +40,6 @@ pub fn is_useful(nodes: &Value, node: &str) -> bool {
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list["items"].as_array().into_iter().flatten()
-}
-
-fn is_ready(node: &Value) -> bool {
-    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
 /// Keeps new pods away from the Node, and evicts all but those of DaemonSets and static pods.

@@ -8,9 +8,9 @@ use machine_config::system::System;
 use serde::de::DeserializeOwned;
 use toml::de::Error;
 
+use super::files::Files;
 use super::format::Description;
 use super::{Etcd, Lifetimes, Network, PlannedMachine};
-use crate::cluster::files::Files;
 
 /// For an error in the syntax.
 pub(super) fn explain_syntax(text: &str, error: &Error) -> String {

@@ -22,8 +22,8 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
+use super::files::Files;
 use super::programs::{Config, Flags};
-use crate::cluster::files::Files;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]

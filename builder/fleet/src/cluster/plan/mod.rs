@@ -6,6 +6,7 @@ mod checks;
 mod diagnostics;
 mod disk;
 mod explain;
+mod files;
 mod format;
 mod forms;
 mod programs;
@@ -29,9 +30,9 @@ use machine_config::{ClusterName, Part};
 
 pub(super) use checks::is_whole;
 pub use diagnostics::{Issue, PlanError};
+pub use files::Files;
 pub use format::{Etcd, Lifetimes, Network, PlannedAddressing, PlannedMachine};
 
-use super::files::Files;
 use super::manifests::ManifestFile;
 use diagnostics::Diagnostics;
 use format::Description;

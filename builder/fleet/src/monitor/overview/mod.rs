@@ -271,8 +271,7 @@ fn machine_view(
         version: upgrade.map_or_else(String::new, |upgrade| upgrade.version.clone()),
         generation: upgrade.and_then(|upgrade| upgrade.generation),
         node: node.map(|node| {
-            let is_ready = !node.alarms.iter().any(|alarm| alarm.text.starts_with("the Node is not Ready"));
-            let ready = if is_ready { "Ready" } else { "NotReady" };
+            let ready = if node.is_ready { "Ready" } else { "NotReady" };
             format!("{ready}{}", if node.is_cordoned { ", cordoned" } else { "" })
         }),
         pods,
