@@ -61,7 +61,7 @@ fn is_same(old: &MachineConfig, new: &MachineConfig) -> bool {
     *old == MachineConfig { header, ..new.clone() }
 }
 
-/// Changes that machines cannot take over.
+/// Changes that machines cannot apply.
 pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
     let mut found = Vec::new();
     for machine in &plan.machines {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_machines_cannot_take_over_are_refused() {
+    fn changes_that_machines_cannot_apply_are_refused() {
         let made = made();
         let refused = |from: &str, to: &str, because: &str| {
             let found = made.objections(from, to);

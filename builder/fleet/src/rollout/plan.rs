@@ -1,4 +1,4 @@
-//! Which machines change next, and which ones the cluster cannot miss now. Pure.
+//! Which machines change next, and which ones the cluster needs now. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -147,7 +147,7 @@ pub fn plan(machines: &[Machine], goal: &Goal, done: &BTreeSet<String>) -> Plan 
     plan
 }
 
-/// Why the cluster cannot miss a machine until others work again.
+/// Why the cluster needs a machine until others work again.
 ///
 /// Where all others work and are still too few, such as in a cluster with one control plane, waiting would not help.
 pub fn needed(machine: &Machine, machines: &[Machine]) -> Option<String> {

@@ -50,12 +50,12 @@ impl Configs {
         configs.running = running;
         configs.follow_network()?;
         configs.end_trial()?;
-        configs.take_over(accepted)?;
+        configs.activate(accepted)?;
         Ok(configs)
     }
 
     /// Also confirms a trial.
-    pub(super) fn take_over(&mut self, accepted: &Accepted) -> Result<(), ConfigAgentError> {
+    pub(super) fn activate(&mut self, accepted: &Accepted) -> Result<(), ConfigAgentError> {
         store(accepted)?;
         self.stored = accepted.config.clone();
         if let Some((_, tried)) = self.trial.take() {

@@ -1,4 +1,4 @@
-//! Decides how a running machine takes over a new config. Pure.
+//! Decides how a running machine activates a new config. Pure.
 
 use machine_config::MachineConfig;
 use machine_config::machine::Network;

@@ -1,4 +1,4 @@
-//! Waits for a config, stores it, and then takes over newer ones from disks, the network and the node API.
+//! Waits for a config, stores it, and then activates newer ones from disks, the network and the node API.
 
 use std::path::Path;
 use std::sync::mpsc::Receiver;
@@ -85,7 +85,7 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
     watch(notifier, &mut configs, &offers, reported, look)
 }
 
-/// Takes over newer configs as they appear on disks or come from the node API.
+/// Activates newer configs as they appear on disks or come from the node API.
 fn watch(
     notifier: &mut Notifier,
     configs: &mut Configs,
@@ -117,7 +117,7 @@ fn watch(
             }
             reported = problem;
             if let Some(accepted) = newer(choice, configs) {
-                configs.take_over(&accepted)?;
+                configs.activate(&accepted)?;
                 notifier.status(&configs.describe(&accepted.source));
             }
         }
@@ -128,7 +128,7 @@ fn newer(choice: Choice, configs: &Configs) -> Option<Accepted> {
     choice.accepted.filter(|accepted| accepted.config.header.serial > configs.stored.header.serial)
 }
 
-/// Refuses, tries or takes over a config from the node API.
+/// Refuses, tries or activates a config from the node API.
 fn answer(
     notifier: &mut Notifier,
     configs: &mut Configs,
@@ -160,7 +160,7 @@ fn answer(
             })?;
         }
         _ => {
-            configs.take_over(&accepted)?;
+            configs.activate(&accepted)?;
             notifier.status(&configs.describe(&accepted.source));
             offer.answer(&Ok(configs.change(true)));
         }

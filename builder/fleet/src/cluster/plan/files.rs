@@ -17,7 +17,7 @@ pub struct Files {
     /// Server blocks of CoreDNS for your own domains.
     #[schemars(example = &"Corefile")]
     pub(crate) coredns: Option<PathBuf>,
-    /// PEM files with CAs for registries, the login server and a proxy that inspects TLS, besides the public ones.
+    /// PEM files with CAs for registries, the OIDC provider and a proxy that inspects TLS, besides the public ones.
     #[schemars(example = ["company-ca.pem"])]
     pub(crate) certificates: Vec<PathBuf>,
     /// Paths and texts, after [`crate::cluster::files::read`].

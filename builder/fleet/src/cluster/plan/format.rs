@@ -56,7 +56,7 @@ pub(super) struct Description {
     /// Files in the directory of this file. [settings.md](settings.md#files) explains them.
     #[serde(default)]
     pub(super) files: Files,
-    /// An HTTP proxy for registries, the login server and the snapshot store.
+    /// An HTTP proxy for registries, the OIDC provider and the snapshot store.
     pub(super) proxy: Option<Proxy>,
     /// Software in the cluster: `true`, or a table with settings.
     #[serde(default)]
@@ -132,11 +132,11 @@ pub struct Network {
     #[serde(default = "domain")]
     #[schemars(example = &"cluster.local")]
     pub domain: String,
-    /// The cards for this network: MAC addresses, PCI addresses or drivers. Default: all that no other network uses.
+    /// The NICs for this network: MAC addresses, PCI addresses or drivers. Default: all that no other network uses.
     #[serde(default)]
     #[schemars(example = ["ixgbe"])]
     pub cards: Vec<CardSelector>,
-    /// Joins the cards, so that a cable may fail. `"802.3ad"` needs LACP on the switch.
+    /// Joins the NICs, so that a cable may fail. `"802.3ad"` needs LACP on the switch.
     #[serde(default)]
     #[schemars(example = &"active-backup")]
     pub bond: Bond,
@@ -187,11 +187,11 @@ pub struct Extra {
     #[serde(default)]
     #[schemars(example = ["pods", "etcd"])]
     pub carries: BTreeSet<Traffic>,
-    /// As in `[network]`. Default: the card or bond of the machines' network, which needs a `vlan`.
+    /// As in `[network]`. Default: the NIC or bond of the machines' network, which needs a `vlan`.
     #[serde(default)]
     #[schemars(example = ["0000:3b:00.0", "0000:3b:00.1"])]
     pub cards: Vec<CardSelector>,
-    /// Joins the network's own cards.
+    /// Joins the network's own NICs.
     #[serde(default)]
     #[schemars(example = &"802.3ad")]
     pub bond: Bond,
@@ -228,7 +228,7 @@ pub struct PlannedMachine {
     #[serde(default)]
     #[schemars(example = &"dhcp")]
     pub addressing: PlannedAddressing,
-    /// MAC address of the network card to use, or of the first card of a bond. No machine without this card accepts the config. Default: see
+    /// MAC address of the NIC to use, or of the first NIC of a bond. No machine without this NIC accepts the config. Default: see
     /// [network.md](network.md).
     #[schemars(with = "Option<String>", example = &"52:54:00:12:34:56")]
     pub mac: Option<Mac>,
@@ -236,7 +236,7 @@ pub struct PlannedMachine {
     #[serde(default)]
     #[schemars(example = BTreeMap::from([("storage", "10.78.0.41")]))]
     pub addresses: BTreeMap<String, IpAddr>,
-    /// Cards by network, where they differ from the network's `cards`. A list alone is short for `machines`.
+    /// NICs by network, where they differ from the network's `cards`. A list alone is short for `machines`.
     #[serde(default)]
     #[schemars(example = BTreeMap::from([("machines", ["52:54:00:12:34:56"]), ("storage", ["mlx5_core"])]))]
     pub cards: BTreeMap<String, Vec<CardSelector>>,
