@@ -36,6 +36,7 @@ pub fn trials() -> Vec<Trial> {
         trial("a_refused_object_is_reported_and_changes_no_other_one", refused_object),
         trial("an_older_copy_of_the_directory_is_refused", older_copy),
         trial("one_eviction_limit_keeps_the_others", eviction),
+        trial("apply_fails_when_containerd_cannot_serve_the_kubelet", missing_runtime),
         trial("a_snapshot_restores_after_the_key_of_its_secrets_was_replaced", restored),
         shared::alone("changes::the_signing_key_is_replaced_as_the_docs_say", signing_key),
     ]
@@ -172,6 +173,18 @@ fn eviction(cluster: &Cluster) -> Result<()> {
         ensure!(limits["memory.available"] == "200Mi" && limits["nodefs.available"] == "10%", "{limits}");
         Ok(())
     })
+}
+
+fn missing_runtime(cluster: &Cluster) -> Result<()> {
+    let before = description(cluster)?;
+    let section = "[config.containerd.plugins.'io.containerd.cri.v1.runtime'.containerd]";
+    describe(cluster, &format!("{before}\n{section}\ndefault_runtime_name = 'crun'\n"))?;
+    let output = cli::attempt(["cluster", "apply", &text(&cluster.files())])?;
+    describe(cluster, &before)?;
+    change(cluster, &["apply"])?;
+    let printed = String::from_utf8_lossy(&output.stdout);
+    ensure!(!output.status.success() && printed.contains("waiting for containerd"), "{printed}");
+    cluster.node_ready("s1", TIMEOUT).map(drop)
 }
 
 fn restored(cluster: &Cluster) -> Result<()> {

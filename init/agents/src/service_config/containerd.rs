@@ -20,6 +20,8 @@ const DOCKER_HUB_SERVER: &str = "registry-1.docker.io";
 const CONFIG: &str = r#"version = 3
 root = "/var/lib/containerd"
 state = "/run/containerd"
+# Otherwise, containerd only warns when it cannot serve the kubelet.
+required_plugins = ["io.containerd.grpc.v1.cri"]
 disabled_plugins = [
     "io.containerd.nri.v1.nri",
     "io.containerd.snapshotter.v1.blockfile",
