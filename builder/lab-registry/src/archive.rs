@@ -24,6 +24,7 @@ const NAMES: [&str; 2] = ["io.containerd.image.name", "org.opencontainers.image.
 const DOCUMENT_MAX: u64 = 8 << 20;
 
 /// The files of an archive.
+#[derive(Debug)]
 pub struct Archive {
     path: PathBuf,
     /// Offset and size of each file, unless the archive is a directory.

@@ -9,7 +9,6 @@ mod dashboard;
 mod disk;
 mod disks;
 mod dmesg;
-mod drift;
 mod etcd;
 mod events;
 mod explain;

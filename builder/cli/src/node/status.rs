@@ -1,12 +1,14 @@
 //! `slipway status`: a line per machine.
 
+use std::path::Path;
+
 use anyhow::Result;
+use fleet::cluster::directory::read_serial;
 use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::{Stage, Status};
 
 use super::conditions;
-use super::drift::Serials;
 use super::show::{self, bytes, duration};
 use super::style::Severity;
 use super::table::Cell;
@@ -27,19 +29,16 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     if context.json {
         return show::json(&args.target, &args.target.load()?, &request, add_conditions);
     }
-    let serials = Serials::read(&args.target.directory()?).unwrap_or_else(|error| {
-        tracing::warn!("configs are not compared with the cluster's directory: {error:#}");
-        Serials::default()
-    });
+    let directory = args.target.directory()?;
     show::table::<Status>(&args.target, context, &request, &HEAD, |status| {
         let mut status = status.clone();
         add_conditions(&mut status);
-        vec![row(&status, &serials)]
+        vec![row(&status, &directory)]
     })
 }
 
 /// A machine's row, without its name.
-fn row(status: &Status, serials: &Serials) -> Vec<Cell> {
+fn row(status: &Status, directory: &Path) -> Vec<Cell> {
     let services = format!("{} of {}", status.services_good, status.services_wanted);
     let all_good = status.services_good == status.services_wanted;
     let used = status.memory.total_bytes.saturating_sub(status.memory.available_bytes);
@@ -48,11 +47,6 @@ fn row(status: &Status, serials: &Serials) -> Vec<Cell> {
         None if all_good => "".into(),
         None => Cell::new(format!("waiting for {}", status.waiting_for.join(", ")), Severity::Busy),
     };
-    let config = match status.config_serial.map(|serial| (serial, serials.remark(&status.machine, serial))) {
-        Some((serial, Some(remark))) => Cell::new(format!("serial {serial}; {remark}"), Severity::Busy),
-        Some((serial, None)) => format!("serial {serial}").into(),
-        None => "".into(),
-    };
     vec![
         status.role.as_str().into(),
         stage(status.stage),
@@ -60,9 +54,23 @@ fn row(status: &Status, serials: &Serials) -> Vec<Cell> {
         Cell::new(services, if all_good { Severity::Good } else { Severity::Busy }),
         format!("{} of {}", bytes(used), bytes(status.memory.total_bytes)).into(),
         format!("{:.2}", status.load[0]).into(),
-        config,
+        config(status, directory),
         problem,
     ]
+}
+
+/// The serial of the running config, and how the cluster's directory differs. Some users have only credentials in it.
+fn config(status: &Status, directory: &Path) -> Cell {
+    let Some(running) = status.config_serial else { return "".into() };
+    match status.machine.parse().ok().and_then(|name| read_serial(directory, &name)) {
+        Some(own) if own < running => {
+            Cell::new(format!("serial {running}; this directory is behind"), Severity::Busy)
+        }
+        Some(own) if own > running => {
+            Cell::new(format!("serial {running}; {own} is not in use yet"), Severity::Busy)
+        }
+        _ => format!("serial {running}").into(),
+    }
 }
 
 pub(super) fn stage(stage: Stage) -> Cell {

@@ -38,13 +38,18 @@ impl Cluster<'_> {
         }
         let mut fleet = self.fleet(&[])?;
         fleet.check_api().await;
-        let Some(api) = fleet.api else { return Ok(()) };
+        let Some(api) = &fleet.api else { return Ok(()) };
         let serial = planes().map(|config| config.header.serial).max().unwrap_or_default();
+        let names = planes().map(|config| config.header.machine.to_string()).collect();
+        // Control planes may use their config only after a reboot.
+        if fleet.observe(Some(&names)).await?.iter().all(|machine| machine.config < Some(serial)) {
+            return Ok(());
+        }
         let task = self.around.progress.task("apply", "manifests", Amount::Unknown);
         let patience = if self.changes_objects { PATIENCE } else { Duration::ZERO };
         let started = Instant::now();
         loop {
-            match refusals(&api, serial).await? {
+            match refusals(api, serial).await? {
                 Some(refused) if refused.is_empty() => break,
                 Some(refused) if started.elapsed() >= patience => bail!(
                     "the API server refuses objects of `manifests`. Control planes try again every minute, and delete \

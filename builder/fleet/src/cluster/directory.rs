@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
@@ -84,6 +85,13 @@ pub fn write_config(directory: &Path, config: &MachineConfig, key: &SigningKey) 
     let path = config_path(directory, name);
     private_file::write(&path, &key.seal(payload.as_bytes(), &comment)?, Readers::Owner)?;
     Ok(path)
+}
+
+/// The serial in the comment of a machine's signature. Much quicker than parsing the config, and not verified.
+pub fn read_serial(directory: &Path, machine: &MachineName) -> Option<u64> {
+    let file = fs::File::open(config_path(directory, machine)).ok()?;
+    let comment = BufReader::new(file).lines().nth(2)?.ok()?;
+    comment.split_once(&format!(" machine {machine} serial "))?.1.split_whitespace().next()?.parse().ok()
 }
 
 /// Reads the latest config of each machine, including machines that are no longer in the plan.
