@@ -90,7 +90,7 @@ pub fn write_config(directory: &Path, config: &MachineConfig, key: &SigningKey) 
 /// The serial in the comment of a machine's signature. Much quicker than parsing the config, and not verified.
 pub fn read_serial(directory: &Path, machine: &MachineName) -> Option<u64> {
     let file = fs::File::open(config_path(directory, machine)).ok()?;
-    let comment = BufReader::new(file).lines().nth(2)?.ok()?;
+    let comment = BufReader::new(file).lines().nth(3)?.ok()?;
     comment.split_once(&format!(" machine {machine} serial "))?.1.split_whitespace().next()?.parse().ok()
 }
 
