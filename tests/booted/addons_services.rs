@@ -133,12 +133,18 @@ fn lost_worker(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["label", "node", &lost, "lost="])?;
     cluster.kubectl(&["rollout", "restart", "deployment/web"])?;
     cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=5m"])?;
+    // Later tests need the worker, also after a failure.
+    let outcome = without_worker(cluster, web, &lost);
+    cluster.power("start", &lost)?;
+    outcome.and(machine_up(cluster, &lost))
+}
 
+fn without_worker(cluster: &Cluster, web: SocketAddr, lost: &str) -> Result<()> {
     let done = AtomicBool::new(false);
     let gap = std::thread::scope(|scope| {
         let client = scope.spawn(|| longest_gap(&done, |_| get(web)));
         std::thread::sleep(Duration::from_secs(2));
-        let killed = cluster.power("kill", &lost);
+        let killed = cluster.power("kill", lost);
         std::thread::sleep(OBSERVED);
         done.store(true, Ordering::Relaxed);
         killed.map(|()| client.join().unwrap_or(Duration::MAX))
@@ -153,8 +159,7 @@ fn lost_worker(cluster: &Cluster) -> Result<()> {
         cluster.kubectl(&["exec", "deployment/web", "--", "/http-echo", "get", "http://web"])
     })?;
     println!("metrics and DNS answered after {:.1} s more", started.elapsed().as_secs_f64());
-    cluster.power("start", &lost)?;
-    machine_up(cluster, &lost)
+    Ok(())
 }
 
 /// The machine that has announced the address last.

@@ -66,6 +66,10 @@ spec:
           whenUnsatisfiable: DoNotSchedule
           nodeTaintsPolicy: Honor
           labelSelector: { matchLabels: { k8s-app: metrics-server } }
+      # After a worker's reboot, both run on another one. If that is lost, autoscalers would wait five minutes.
+      tolerations:
+        - { key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 10 }
+        - { key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10 }
       containers:
         - name: metrics-server
           image: slipway.local/metrics-server:1
