@@ -240,8 +240,10 @@ fn disk_of_another_cluster() -> Result<()> {
     let second =
         Setup::described("e2e-cluster-b", |demo| demo.replacen("name = \"demo\"", "name = \"other\"", 1))?;
     let machine = second.boot_by_firmware(&[&disk], &["--boot", "iso"])?;
-    machine
-        .wait_for_line(&["problem: no disk of this machine: /dev/vda belongs to lb1 of cluster demo"], 0)?;
+    machine.wait_for_line(
+        &["problem: no disk of this machine: /dev/vda ", "belongs to lb1 of cluster demo"],
+        0,
+    )?;
     is_same(&disk, &before)
 }
 
