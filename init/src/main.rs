@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         Some((program, [])) if program == "apid" => process::run(apid::run),
         Some((program, rest)) if program == "etcd" => agents::etcd::start(rest),
         Some((program, rest)) if program == "keepalived" => agents::keepalived::main(rest),
+        Some((program, rest)) if program == "kubelet" => agents::kubelet::main(rest),
         Some((program, rest)) if program == "probe" => agents::probe::main(rest),
         Some((program, [])) if program == "probed" => process::run(agents::probed::run),
         Some((program, rest)) if program == "logd" => logd::main(rest),

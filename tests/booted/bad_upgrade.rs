@@ -230,7 +230,7 @@ fn without_kubelet() -> Result<()> {
     let directory = tempfile::tempdir().context("creating a directory for the update")?;
     let (checkout, out) = (directory.path().join("checkout"), directory.path().join("out"));
     copy_checkout(&checkout)?;
-    let (program, option) = ("\"/usr/bin/kubelet\"", "\"--removed-option\"");
+    let (program, option) = ("\"/usr/sbin/init\", \"kubelet\"", "\"--removed-option\"");
     change_profile(&checkout, "services/kubelet.toml", program, &format!("{program}, {option}"))?;
     shorten_trial(&checkout, 1)?;
     let build = ["build", "single", "--artifact", "update"];

@@ -186,7 +186,7 @@ fn changed(Company { cluster, .. }: &Company) -> Result<()> {
             .replace("vm.max_map_count", "net.core.somaxconn"),
     )?;
     let printed = life::change(cluster, &["apply"])?;
-    ensure!(printed.contains("restarted kubelet\n"), "{printed}");
+    ensure!(printed.contains("restarted containerd, kubelet\n"), "{printed}");
     shows("\"pods\":\"150\"", || Ok(cluster.get(&["node", "s1"])?["status"].to_string()))?;
     shows("262144\n1048576", || {
         Ok(exec(cluster, "shell", &["cat", "/proc/sys/vm/max_map_count", "/proc/sys/net/core/somaxconn"]))

@@ -125,6 +125,7 @@ impl Machine {
             load: [0.0; 3],
             pressure: Vec::new(),
             config_serial: Some(serial),
+            config_trial: None,
             next_event: 0,
         }
     }

@@ -43,3 +43,5 @@ pub const CONNECTION_AGE_MAX: Duration = Duration::from_secs(12 * 3600);
 
 /// A machine returns to its old network settings if the new ones are not confirmed in this time.
 pub const CONFIRM_WITHIN: Duration = Duration::from_secs(60);
+/// A machine rolls a config back if it is not healthy in this time.
+pub const HEALTHY_WITHIN: Duration = Duration::from_secs(180);

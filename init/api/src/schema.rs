@@ -121,6 +121,7 @@ fn content(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         | Verb::EtcdLead
         | Verb::EtcdRemove
         | Verb::EtcdUpload
+        | Verb::EtcdRecover
         | Verb::EtcdRestore => schemas.subschema_for::<reply::Etcd>(),
         Verb::Upgrade | Verb::UpgradeWrite => schemas.subschema_for::<reply::Upgrade>(),
         Verb::UpgradeOffer => schemas.subschema_for::<reply::MissingBlocks>(),

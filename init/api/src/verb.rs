@@ -65,7 +65,7 @@ macro_rules! table {
             /// Time limit for the start of the reply.
             pub const fn answer_within(self) -> Duration {
                 match self {
-                    Self::EtcdDefrag | Self::EtcdRemove | Self::EtcdSnapshot | Self::EtcdUpload => ETCD_ANSWER_WITHIN,
+                    Self::EtcdDefrag | Self::EtcdRecover | Self::EtcdRemove | Self::EtcdSnapshot | Self::EtcdUpload => ETCD_ANSWER_WITHIN,
                     Self::WipeDisk => WIPE_ANSWER_WITHIN,
                     Self::UpgradeOffer | Self::UpgradeWrite | Self::UpgradeRollback => UPGRADE_ANSWER_WITHIN,
                     _ => ANSWER_WITHIN,
@@ -109,6 +109,7 @@ table! {
     EtcdSnapshot: Post "/v1/etcd/snapshot", Admin, File, "Take a snapshot of etcd, or get a stored one";
     EtcdUpload: Post "/v1/etcd/upload", Admin, Document, "Upload a snapshot to restore";
     EtcdRestore: Post "/v1/etcd/restore", Admin, Document, "Replace the data of etcd by the uploaded snapshot";
+    EtcdRecover: Post "/v1/etcd/recover", Admin, Document, "Make a member without a quorum the only member";
     Upgrade: Get "/v1/upgrade", Reader, Document, "Show the running system and the last upgrade";
     UpgradeOffer: Post "/v1/upgrade/offer", Admin, Document, "Check an update, and list the blocks that the machine lacks";
     UpgradeWrite: Post "/v1/upgrade/write", Admin, Document, "Write an offered update beside the running system";

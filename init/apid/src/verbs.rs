@@ -95,6 +95,11 @@ impl Api {
                 self.order(ETCD, Order::Restart(ETCD.to_owned()), client).await?;
                 Ok(reply)
             }
+            Verb::EtcdRecover => {
+                let reply = self.change_etcd(&EtcdRequest::Recover, client).await?;
+                self.order(ETCD, Order::Restart(ETCD.to_owned()), client).await?;
+                Ok(reply)
+            }
             Verb::Upgrade => document(&self.update.ask::<Upgrade>(&UpgradeRequest::Status).await?),
             Verb::UpgradeBoot => self.boot_other(&UpgradeRequest::Boot, client).await,
             Verb::UpgradeRollback => self.boot_other(&UpgradeRequest::Rollback, client).await,
@@ -277,6 +282,8 @@ impl Api {
     async fn status(&self) -> Result<Status, ApiError> {
         let (views, stats, next_event) = (self.views().await?, self.stats().await?, self.next_event().await?);
         let config = self.config().await?;
+        // After the config: a config is on trial before it is active.
+        let trial = self.read_host(|host| host.text(paths::CONFIG_TRIAL)).await?;
         let time_servers = self.read_host(|host| host.text(paths::TIME_SERVERS)).await?;
         let wanted: Vec<&ServiceView> = views.iter().filter(|view| view.wanted).collect();
         let good = |view: &&&ServiceView| view::state(view.state).is_good();
@@ -303,6 +310,7 @@ impl Api {
             load: self.read_host(|host| host.load()).await?,
             pressure: self.read_host(|host| host.pressure()).await?,
             config_serial: config.map(|config| config.serial),
+            config_trial: serde_json::from_str(&trial).ok(),
             next_event,
         })
     }

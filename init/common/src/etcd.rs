@@ -34,4 +34,6 @@ pub enum EtcdRequest {
         /// The time in milliseconds since 1970. The same on all members.
         id: u64,
     },
+    /// Makes the next start of etcd drop all other members.
+    Recover,
 }

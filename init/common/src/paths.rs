@@ -40,6 +40,8 @@ pub const ETCD_SNAPSHOTS: &str = "/var/lib/etcd-snapshots";
 pub const MACHINE: &str = "/run/slipway/config/machine.toml";
 /// The accepted machine config without its secrets, and its source. Readable by all services.
 pub const MACHINE_REDACTED: &str = "/run/slipway/config/redacted.toml";
+/// The trial of the newest config, unless the machine has kept it. Readable by all services.
+pub const CONFIG_TRIAL: &str = "/run/slipway/config/trial.json";
 /// The config agent's socket for configs from the node API.
 pub const CONFIG_SOCKET: &str = "/run/slipway/config/socket";
 /// The present DHCP lease. Readable by all services.

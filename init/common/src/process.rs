@@ -29,15 +29,31 @@ pub fn log_to_stdout() {
         .try_init();
 }
 
-/// An error and its sources in one line.
+/// An error and its sources in one line, each once. Our errors name their source, because consoles show only their text.
 #[must_use]
 pub fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(next) = source {
-        text.push_str(": ");
-        text.push_str(&next.to_string());
+        let cause = next.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
         source = next.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+    use crate::files::FileError;
+
+    #[test]
+    fn each_cause_is_named_once() {
+        let error = FileError::new("reading", "/a".as_ref(), io::Error::other("broken"));
+        assert_eq!(chain(&error), "reading /a: broken");
+    }
 }

@@ -68,6 +68,12 @@ impl Registries {
         self.0.is_empty()
     }
 
+    pub fn passwords_mut(&mut self) -> impl Iterator<Item = (&RegistryHost, &mut Secret)> {
+        self.0
+            .iter_mut()
+            .filter_map(|registry| Some((&registry.host, &mut registry.credentials.as_mut()?.password)))
+    }
+
     /// Adds a mirror of every registry, to be tried first.
     pub fn add_mirror(&mut self, mirror: &HttpUrl) {
         if !self.0.iter().any(|registry| registry.host == RegistryHost::Others) {

@@ -3,6 +3,8 @@
 use machine_config::MachineConfig;
 use machine_config::machine::Network;
 
+use super::verdict::Proof;
+
 /// Why the machine can use `next` only after a reboot.
 pub(super) fn needs_reboot(running: &MachineConfig, next: &MachineConfig) -> Option<&'static str> {
     let (now, then) = (&running.network, &next.network);
@@ -39,6 +41,24 @@ pub(super) fn on_trial(running: &MachineConfig, next: &MachineConfig) -> Option<
     (tried != *running && address == running.network.address).then_some(tried)
 }
 
+pub(super) fn proof(running: &MachineConfig, next: &MachineConfig) -> Proof {
+    let without_labels = |config: &MachineConfig| {
+        let mut config = MachineConfig { header: running.header.clone(), ..config.clone() };
+        for machine in &mut config.cluster.machines {
+            machine.labels.clear();
+            machine.taints.clear();
+        }
+        config
+    };
+    if without_labels(running) == without_labels(next) {
+        Proof::Ready
+    } else if (&running.system, &running.network) == (&next.system, &next.network) {
+        Proof::SteadyAfterRestarts
+    } else {
+        Proof::Steady
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use machine_config::Part;
@@ -46,6 +66,18 @@ mod tests {
 
     use super::*;
     use crate::fixture::config;
+
+    #[test]
+    fn only_labels_and_taints_need_no_proof() {
+        let running = config(Part::Worker);
+        let mut next = running.clone();
+        next.cluster.machines[3].labels.insert("disk".to_owned(), "ssd".to_owned());
+        assert_eq!(proof(&running, &next), Proof::Ready);
+        next.programs.flags.insert("kubelet".to_owned(), vec!["--v=2".to_owned()]);
+        assert_eq!(proof(&running, &next), Proof::SteadyAfterRestarts);
+        next.system.kernel_modules.push("zram".to_owned());
+        assert_eq!(proof(&running, &next), Proof::Steady);
+    }
 
     #[test]
     fn few_changes_need_a_reboot() {

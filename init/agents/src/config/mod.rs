@@ -4,13 +4,17 @@
 
 mod choice;
 mod configs;
+mod errors;
 mod iso9660;
 mod live;
+mod network_trial;
 mod observe;
 mod offer;
+mod record;
 mod task;
 mod trial;
 mod user_data;
+mod verdict;
 
 use std::fmt;
 use std::path::Path;
@@ -46,6 +50,8 @@ pub enum ConfigAgentError {
     Encode(#[from] toml::ser::Error),
     #[error(transparent)]
     Restart(#[from] RestartError),
+    #[error("asking PID 1: {0}")]
+    Health(String),
 }
 
 /// Returns the keys that may sign updates, on a machine with a config.

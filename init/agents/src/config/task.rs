@@ -12,9 +12,10 @@ use machine_config::machine::Header;
 use super::ConfigAgentError;
 use super::choice::{Accepted, Candidate, Choice, Source, choose, problem};
 use super::configs::Configs;
-use super::live::on_trial;
-use super::observe;
+use super::live::{needs_reboot, on_trial};
 use super::offer::{self, Offer};
+use super::{observe, record, trial};
+use node_api::reply::TrialPhase;
 use node_common::image::Image;
 use node_common::notify::Notifier;
 use node_common::paths;
@@ -26,6 +27,8 @@ const UPDATE_POLL: Duration = Duration::from_secs(10);
 
 /// Poll interval for the state of the network.
 const NETWORK_POLL: Duration = Duration::from_secs(1);
+/// Poll interval for the health during a trial.
+const TRIAL_POLL: Duration = Duration::from_millis(250);
 /// For an answer to leave the machine before its network changes.
 const ANSWER_DELAY: Duration = Duration::from_millis(500);
 
@@ -52,11 +55,21 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
             clock_is_synchronised: node_sys::clock::is_synchronised(),
         };
         // An operator sees at once why an offered config is refused, so it is chosen from without the others.
-        let mut candidates = if offered.is_some() { Vec::new() } else { observe::offered() };
-        candidates.extend(offered);
-        candidates.extend(observe::in_file(Path::new(paths::ACCEPTED), Source::Stored));
-        let choice = choose(candidates, &trusted, &machine);
-        let problem = problem(&choice, machine.now);
+        let candidates = offered.map_or_else(observe::offered, |offered| vec![offered]);
+        let stored = Vec::from_iter(observe::in_file(Path::new(paths::ACCEPTED), Source::Stored));
+        let mut choice = choose([candidates, stored.clone()].concat(), &trusted, &machine);
+        let failed = record::load();
+        // Only an operator starts a second trial of a config.
+        let has_failed = |accepted: &Accepted| {
+            !matches!(accepted.source, Source::Stored | Source::NodeApi)
+                && failed.as_ref().is_some_and(|trial| trial.serial == accepted.config.header.serial)
+        };
+        if choice.accepted.as_ref().is_some_and(has_failed) {
+            choice = choose(stored, &trusted, &machine);
+        }
+        let serial = choice.accepted.as_ref().map(|accepted| accepted.config.header.serial);
+        let rollback = failed.filter(|trial| Some(trial.serial) > serial).as_ref().map(trial::problem);
+        let problem = problem(&choice, machine.now).or(rollback);
         Ok((choice, problem))
     };
     let (accepted, reported) = loop {
@@ -77,11 +90,12 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
     let address = configs.running.network.address;
     tracing::info!(serial, source = %accepted.source, %expires, "config accepted");
     notifier.status(&format!("is {machine} of cluster {cluster}, {address}"));
+    let offers = offer::listen()?;
+    notifier.ready();
+    // Readiness clears earlier problems.
     if let Some(problem) = &reported {
         notifier.problem(problem);
     }
-    let offers = offer::listen()?;
-    notifier.ready();
     watch(notifier, &mut configs, &offers, reported, look)
 }
 
@@ -95,11 +109,12 @@ fn watch(
 ) -> Result<(), ConfigAgentError> {
     let mut searched = Instant::now();
     loop {
-        let offer = offers.recv_timeout(NETWORK_POLL).ok();
+        let offer =
+            offers.recv_timeout(if configs.trial().is_some() { TRIAL_POLL } else { NETWORK_POLL }).ok();
         configs.follow_network()?;
-        if let Some(trial) = configs.trial().filter(|trial| trial.left(Instant::now()).is_zero()) {
+        if let Some(trial) = configs.network_trial().filter(|trial| trial.left(Instant::now()).is_zero()) {
             let serial = trial.serial;
-            configs.end_trial()?;
+            configs.end_network_trial()?;
             notifier.problem(&format!(
                 "has undone the network settings of config {serial}, which were not confirmed: correct them in \
                  cluster.toml, and run slipway cluster apply"
@@ -109,7 +124,9 @@ fn watch(
             let (choice, _) =
                 look(Some(Candidate { source: Source::NodeApi, bytes: Ok(offer.envelope.clone()) }))?;
             answer(notifier, configs, offer, choice)?;
-        } else if configs.trial().is_none() && searched.elapsed() >= UPDATE_POLL {
+        } else if configs.trial().is_some() {
+            configs.follow_trial(notifier)?;
+        } else if configs.network_trial().is_none() && searched.elapsed() >= UPDATE_POLL {
             searched = Instant::now();
             let (choice, problem) = look(None)?;
             if let Some(problem) = problem.as_deref().filter(|problem| reported.as_deref() != Some(problem)) {
@@ -117,11 +134,21 @@ fn watch(
             }
             reported = problem;
             if let Some(accepted) = newer(choice, configs) {
-                configs.activate(&accepted)?;
-                notifier.status(&configs.describe(&accepted.source));
+                activate(notifier, configs, accepted)?;
             }
         }
     }
+}
+
+fn activate(
+    notifier: &mut Notifier,
+    configs: &mut Configs,
+    accepted: Accepted,
+) -> Result<(), ConfigAgentError> {
+    let source = accepted.source.clone();
+    configs.activate(accepted)?;
+    notifier.status(&configs.describe(&source));
+    Ok(())
 }
 
 fn newer(choice: Choice, configs: &Configs) -> Option<Accepted> {
@@ -144,7 +171,22 @@ fn answer(
         return Ok(());
     };
     let serial = accepted.config.header.serial;
-    match (configs.trial(), on_trial(&configs.running, &accepted.config).filter(|_| offer.is_trial)) {
+    let network = on_trial(&configs.running, &accepted.config).filter(|_| offer.is_trial);
+    if let Some(trial) = configs.trial() {
+        if trial.state.phase == TrialPhase::Trial && trial.tried.payload == accepted.payload {
+            offer.answer(&Ok(configs.change(true)));
+            return Ok(());
+        }
+        let tried = trial.state.serial;
+        if serial <= tried || network.is_some() || needs_reboot(&configs.running, &accepted.config).is_some()
+        {
+            offer.answer(&Err(format!(
+                "the trial of config {tried} has not ended: send this one again in a minute"
+            )));
+            return Ok(());
+        }
+    }
+    match (configs.network_trial(), network) {
         (Some(trial), _) if trial.serial != serial || !offer.is_trial => offer.answer(&Err(format!(
             "the machine tries the network settings of config {}: send this one again in a minute",
             trial.serial
@@ -154,14 +196,13 @@ fn answer(
         }
         (None, Some(tried)) => {
             notifier.status(&format!("tries the network settings of config {serial}"));
-            configs.begin_trial(serial, tried, |change| {
+            configs.begin_network_trial(&accepted.config, tried, |change| {
                 offer.answer(&Ok(change));
                 thread::sleep(ANSWER_DELAY);
             })?;
         }
         _ => {
-            configs.activate(&accepted)?;
-            notifier.status(&configs.describe(&accepted.source));
+            activate(notifier, configs, accepted)?;
             offer.answer(&Ok(configs.change(true)));
         }
     }

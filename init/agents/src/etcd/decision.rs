@@ -157,7 +157,7 @@ impl fmt::Display for Reason {
             ),
             Self::QuorumLost => f.write_str(
                 "etcd has lost its quorum, because too few members have data: \
-                 restore a snapshot with `slipway etcd restore FILE`",
+                 run `slipway etcd recover` for a member that has data, or `slipway etcd restore FILE`",
             ),
             Self::Risk { healthy, needed } => write!(
                 f,

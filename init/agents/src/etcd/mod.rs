@@ -9,6 +9,7 @@ mod copies;
 mod decision;
 mod marker;
 mod peers;
+mod recover;
 mod removal;
 mod restore;
 mod s3;

@@ -29,11 +29,7 @@ const CHECKSUM_BYTES: u64 = 32;
 /// Ends at once without a new request.
 pub(super) fn run(flags: &Flags<'_>, notifier: &mut Notifier) -> Result<(), StartError> {
     let (from, to) = (Path::new(paths::ETCD_SNAPSHOTS), Path::new(paths::ETCD_DATA));
-    let read = |path: &Path| files::read_text(path, ID_LENGTH_MAX).ok();
-    let Some(id) = read(&from.join(REQUEST)) else { return Ok(()) };
-    if !is_recent(&id, Timestamp::now()) || read(&to.join(DONE)).as_ref() == Some(&id) {
-        return Ok(());
-    }
+    let Some(id) = pending(&from.join(REQUEST), &to.join(DONE)) else { return Ok(()) };
     notifier.status("restoring a snapshot of etcd");
     let (new, data) = (to.join("new"), to.join("member"));
     remove(&new)?;
@@ -60,6 +56,12 @@ pub(super) fn run(flags: &Flags<'_>, notifier: &mut Notifier) -> Result<(), Star
     remove(&new)?;
     notifier.status("a snapshot of etcd has been restored");
     Ok(())
+}
+
+/// The ID in the file `request`, if it is recent and the file `done` has another one.
+pub(super) fn pending(request: &Path, done: &Path) -> Option<String> {
+    let read = |path: &Path| files::read_text(path, ID_LENGTH_MAX).ok();
+    read(request).filter(|id| is_recent(id, Timestamp::now()) && read(done).as_ref() != Some(id))
 }
 
 pub(super) fn is_recent(id: &str, now: Timestamp) -> bool {

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::control::{ControlError, Etcdctl, hex};
 use super::status::Status;
-use super::{copies, removal, restore, snapshots, status};
+use super::{copies, recover, removal, restore, snapshots, status};
 use node_common::etcd::{EtcdRequest, LINE_MAX};
 use node_common::files;
 
@@ -70,6 +70,7 @@ fn serve(stream: &UnixStream) -> io::Result<()> {
         EtcdRequest::Remove { name, address } => {
             reply(stream, &removal::remove(&name, address).map(|()| state()))
         }
+        EtcdRequest::Recover => reply(stream, &recover::request().map(|()| state())),
         EtcdRequest::Restore { id } => reply(stream, &request_restore(id).map(|()| state())),
     }
 }

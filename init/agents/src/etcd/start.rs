@@ -17,7 +17,7 @@ use rustls::ClientConfig;
 
 use super::control::{ControlError, Etcdctl, Member, hex, peer_url};
 use super::decision::{Peer, Situation, Step, decide};
-use super::{marker, peers, restore, settings};
+use super::{marker, peers, recover, restore, settings};
 use crate::machine::{self, MachineError};
 use node_common::files::FileError;
 use node_common::notify::Notifier;
@@ -98,7 +98,7 @@ fn prepare_for(
     }
     restore::run(&flags, notifier)?;
     if has_data(data) {
-        return Ok(Some(arguments.to_vec()));
+        return Ok(Some(arguments.iter().cloned().chain(recover::take_argument()?).collect()));
     }
     let was_member = Path::new(paths::ETCD_MEMBER).exists();
     let responder = match others.addresses.is_empty() {

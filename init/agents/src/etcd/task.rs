@@ -24,6 +24,10 @@ use node_common::notify::Notifier;
 /// Until the member has a vote in a cluster with a leader.
 const JOIN_POLL: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_mins(1);
+/// An election or a restart takes less time.
+const QUORUM_PATIENCE: Duration = Duration::from_secs(30);
+const NO_QUORUM: &str =
+    "etcd has no quorum: switch the other members on. If they are lost, run `slipway etcd recover`";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -41,9 +45,9 @@ pub fn run() -> Result<(), EtcdAgentError> {
     let listener = socket::listen(Path::new(SOCKET), Group::EtcdControl).map_err(EtcdAgentError::Listen)?;
     thread::spawn(move || server::run(&listener));
     notifier.ready();
-    let mut copies = Copies::default();
+    let (mut copies, mut without_quorum) = (Copies::default(), None);
     loop {
-        let pause = match look(&mut notifier, &mut copies) {
+        let pause = match look(&mut notifier, &mut copies, &mut without_quorum) {
             Ok(pause) => pause,
             Err(error) => {
                 notifier.problem(&error);
@@ -62,16 +66,23 @@ pub fn run() -> Result<(), EtcdAgentError> {
 }
 
 /// Does the work that is due, and returns the time until the next look.
-fn look(notifier: &mut Notifier, copies: &mut Copies) -> Result<Duration, String> {
+fn look(
+    notifier: &mut Notifier,
+    copies: &mut Copies,
+    without_quorum: &mut Option<Instant>,
+) -> Result<Duration, String> {
     // Cheaper than etcdctl.
     let client_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 2379));
     if TcpStream::connect_timeout(&client_port, CONNECT_TIMEOUT).is_err() {
         return Ok(JOIN_POLL);
     }
-    let Ok(status) = status::read() else { return Ok(JOIN_POLL) };
-    if status.leader == 0 {
+    let Some(status) = status::read().ok().filter(|status| status.leader != 0) else {
+        if without_quorum.get_or_insert_with(Instant::now).elapsed() >= QUORUM_PATIENCE {
+            notifier.problem(NO_QUORUM);
+        }
         return Ok(JOIN_POLL);
-    }
+    };
+    *without_quorum = None;
     let settings = settings::read()?;
     Marker { member: hex(status.id()), since: settings.member_since }.write().map_err(text)?;
     if status.is_learner {

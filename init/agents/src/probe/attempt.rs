@@ -18,6 +18,8 @@ use node_tls::{Identity, TlsError, client_config};
 const STEP: Duration = Duration::from_secs(2);
 /// Enough for the status line.
 const ANSWER_MAX: usize = 1024;
+/// Of a document. A Node lists 50 of its images.
+const DOCUMENT_MAX: u64 = 1024 * 1024;
 /// Programs have up to 100 MB, and system calls are slow in a lab.
 const READ_AT_ONCE: usize = 256 * 1024;
 
@@ -53,6 +55,23 @@ pub(crate) fn run(spec: &ProbeSpec) -> Result<(), ProbeError> {
     }
 }
 
+/// Returns the document of an HTTPS probe.
+pub(crate) fn fetch(spec: &ProbeSpec) -> Result<Vec<u8>, ProbeError> {
+    let ProbeSpec::Https { urls, tls } = spec else { return Ok(Vec::new()) };
+    let Some(url) = urls.first() else { return Ok(Vec::new()) };
+    let target = format!("{}:{}{}", url.host, url.port, url.path);
+    let (mut stream, mut answer) = (connect_tls(url, tls)?, Vec::new());
+    // With HTTP/1.0, the body is not sent in chunks.
+    let text =
+        format!("GET {} HTTP/1.0\r\nHost: {}\r\nUser-Agent: slipway-probe\r\n\r\n", url.path, url.host);
+    stream.write_all(text.as_bytes()).map_err(|source| io_error("writing to", &target, source))?;
+    let reading = stream.take(DOCUMENT_MAX).read_to_end(&mut answer);
+    reading.map_err(|source| io_error("reading from", &target, source))?;
+    check_status(&answer, target)?;
+    let head = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+    Ok(answer.split_off(head.unwrap_or(answer.len())))
+}
+
 /// Reads a file into the page cache. Errors do not matter.
 pub(super) fn read(path: &Path) {
     if let Ok(file) = File::open(path) {
@@ -73,13 +92,6 @@ fn any<T>(targets: &[T], mut attempt: impl FnMut(&T) -> Result<(), ProbeError>) 
 }
 
 fn https(url: &Url, files: &TlsFiles) -> Result<(), ProbeError> {
-    let identity = match &files.client {
-        Some((certificate, key)) => Some(Identity::load(certificate, key)?),
-        None => None,
-    };
-    let config = client_config(&files.authority, identity)?;
-    let name = files.name.as_ref().unwrap_or(&url.host);
-    let name = ServerName::try_from(name.clone()).map_err(|_| TlsError::Name(name.clone()))?;
     let token = match &files.token {
         Some(path) => {
             let text =
@@ -88,8 +100,19 @@ fn https(url: &Url, files: &TlsFiles) -> Result<(), ProbeError> {
         }
         None => None,
     };
+    request(connect_tls(url, files)?, url, token.as_deref())
+}
+
+fn connect_tls(url: &Url, files: &TlsFiles) -> Result<StreamOwned<ClientConnection, TcpStream>, ProbeError> {
+    let identity = match &files.client {
+        Some((certificate, key)) => Some(Identity::load(certificate, key)?),
+        None => None,
+    };
+    let config = client_config(&files.authority, identity)?;
+    let name = files.name.as_ref().unwrap_or(&url.host);
+    let name = ServerName::try_from(name.clone()).map_err(|_| TlsError::Name(name.clone()))?;
     let session = ClientConnection::new(Arc::new(config), name).map_err(TlsError::Session)?;
-    request(StreamOwned::new(session, connect(&url.host, url.port)?), url, token.as_deref())
+    Ok(StreamOwned::new(session, connect(&url.host, url.port)?))
 }
 
 /// Sends a request and checks the status line.
@@ -110,6 +133,10 @@ fn request(mut stream: impl Read + Write, url: &Url, token: Option<&str>) -> Res
         }
         answer.extend_from_slice(chunk.get(..n).unwrap_or_default());
     }
+    check_status(&answer, target)
+}
+
+fn check_status(answer: &[u8], target: String) -> Result<(), ProbeError> {
     let line =
         String::from_utf8_lossy(answer.split(|byte| *byte == b'\r').next().unwrap_or_default()).into_owned();
     if line.split(' ').nth(1) == Some("200") {

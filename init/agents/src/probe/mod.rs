@@ -6,7 +6,7 @@ mod spec;
 use std::thread;
 use std::time::{Duration, Instant};
 
-pub(crate) use attempt::{ProbeError, run};
+pub(crate) use attempt::{ProbeError, fetch, run};
 pub use spec::{ProbeSpec, SpecError};
 
 /// How often a waiting probe logs the last error.

@@ -15,7 +15,13 @@ use node_common::paths;
 pub(super) fn affected(table: &Table, files: &[File], changed: &BTreeSet<PathBuf>) -> BTreeSet<Changed> {
     // Tasks have done their work when the machine is up.
     let services = table.units.iter().filter(|unit| unit.ready != Ready::Exit);
-    services.filter_map(|unit| change(unit, files, changed)).collect()
+    let mut affected: BTreeSet<Changed> = services.filter_map(|unit| change(unit, files, changed)).collect();
+    let has = |service: &str| affected.iter().any(|changed| changed.service == service);
+    // A running kubelet reports a broken runtime only after half a minute, when the config's trial has ended.
+    if has("containerd") && !has("kubelet") {
+        affected.insert(Changed { service: "kubelet".to_owned(), arguments: true });
+    }
+    affected
 }
 
 fn change(unit: &Unit, files: &[File], changed: &BTreeSet<PathBuf>) -> Option<Changed> {

@@ -17,6 +17,9 @@ pub(super) struct Record {
     /// The boot that ended for the last upgrade.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) upgraded_in: String,
+    /// The machine's Node, if it was Ready before the last upgrade.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ready_node: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failure: Option<Failure>,
 }
@@ -67,6 +70,7 @@ mod tests {
         let record = Record {
             generation: 7,
             upgraded_in: String::new(),
+            ready_node: None,
             failure: Some(Failure { generation: 8, reason: "it hung".to_owned(), log: vec!["a".to_owned()] }),
         };
         let text = format!("new-field = 1\n{}new-field = 2\n", toml::to_string(&record).unwrap());

@@ -2,38 +2,50 @@
 
 use std::time::Duration;
 
-use node_common::monotonic::Monotonic;
-
-/// How long all services must be ready without a break.
-const HEALTHY_FOR: Duration = Duration::from_secs(30);
+use node_api::health::{STEADY_AFTER_UPGRADE, Streak};
 
 #[derive(Debug)]
 pub(super) struct Trial {
     /// Since the kernel's start.
     limit: Duration,
-    healthy_since: Option<Monotonic>,
+    streak: Streak,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Undecided,
     Keep,
+    /// Some services are not ready.
     Reject,
+    RejectFor(String),
 }
 
 impl Trial {
     pub(super) fn new(limit: Duration) -> Self {
-        Self { limit, healthy_since: None }
+        Self { limit, streak: Streak::default() }
     }
 
-    pub(super) fn judge(&mut self, now: Monotonic, is_healthy: bool) -> Verdict {
-        if !is_healthy {
-            self.healthy_since = None;
-            let is_late = now >= Monotonic::default().after(self.limit);
-            return if is_late { Verdict::Reject } else { Verdict::Undecided };
-        }
-        let since = *self.healthy_since.get_or_insert(now);
-        if now.since(since) >= HEALTHY_FOR { Verdict::Keep } else { Verdict::Undecided }
+    /// `services` has the starts and the readiness of each. It is empty if PID 1 does not answer, or shuts down.
+    pub(super) fn judge(
+        &mut self,
+        uptime: Duration,
+        services: &[(u32, bool)],
+        check_node: impl FnOnce() -> Result<(), String>,
+    ) -> Verdict {
+        let rejection = match self.streak.note(uptime, services.iter().copied()) {
+            _ if services.is_empty() => Verdict::RejectFor("PID 1 does not answer".to_owned()),
+            None => Verdict::Reject,
+            Some(steady) if steady >= STEADY_AFTER_UPGRADE => match check_node() {
+                Ok(()) => return Verdict::Keep,
+                Err(why) => Verdict::RejectFor(why),
+            },
+            // A streak that has begun in time may end later.
+            Some(steady) if uptime.saturating_sub(steady) <= self.limit + STEADY_AFTER_UPGRADE => {
+                Verdict::Undecided
+            }
+            Some(_) => Verdict::RejectFor("services restart again and again".to_owned()),
+        };
+        if uptime >= self.limit { rejection } else { Verdict::Undecided }
     }
 }
 
@@ -41,25 +53,37 @@ impl Trial {
 mod tests {
     use super::*;
 
-    fn at(seconds: u64) -> Monotonic {
-        Monotonic::from_millis(seconds * 1000)
+    fn judge(trial: &mut Trial, seconds: u64, service: (u32, bool)) -> Verdict {
+        trial.judge(Duration::from_secs(seconds), &[service], || Ok(()))
     }
 
     #[test]
     fn an_update_is_kept_after_half_a_minute_without_a_problem() {
         let mut trial = Trial::new(Duration::from_secs(600));
-        assert_eq!(trial.judge(at(20), true), Verdict::Undecided);
-        assert_eq!(trial.judge(at(45), false), Verdict::Undecided);
-        assert_eq!(trial.judge(at(60), true), Verdict::Undecided);
-        assert_eq!(trial.judge(at(89), true), Verdict::Undecided);
-        assert_eq!(trial.judge(at(90), true), Verdict::Keep);
+        assert_eq!(judge(&mut trial, 20, (1, true)), Verdict::Undecided);
+        assert_eq!(judge(&mut trial, 45, (1, false)), Verdict::Undecided);
+        assert_eq!(judge(&mut trial, 60, (1, true)), Verdict::Undecided);
+        assert_eq!(judge(&mut trial, 89, (1, true)), Verdict::Undecided);
+        assert_eq!(judge(&mut trial, 90, (1, true)), Verdict::Keep);
     }
 
     #[test]
     fn an_unhealthy_update_is_rejected_after_ten_minutes() {
         let mut trial = Trial::new(Duration::from_secs(600));
-        assert_eq!(trial.judge(at(599), false), Verdict::Undecided);
-        assert_eq!(trial.judge(at(600), true), Verdict::Undecided, "it may just have become healthy");
-        assert_eq!(trial.judge(at(601), false), Verdict::Reject);
+        assert_eq!(judge(&mut trial, 599, (1, false)), Verdict::Undecided);
+        assert_eq!(judge(&mut trial, 600, (1, true)), Verdict::Undecided, "it may just have become healthy");
+        assert_eq!(judge(&mut trial, 601, (1, false)), Verdict::Reject);
+        assert!(matches!(judge(&mut trial, 631, (2, true)), Verdict::RejectFor(_)));
+    }
+
+    #[test]
+    fn ready_services_are_not_enough_without_the_node() {
+        let mut trial = Trial::new(Duration::from_secs(600));
+        let mut judge =
+            |seconds| trial.judge(Duration::from_secs(seconds), &[(1, true)], || Err("no".to_owned()));
+        assert_eq!(
+            [20, 599, 600].map(&mut judge),
+            [Verdict::Undecided, Verdict::Undecided, Verdict::RejectFor("no".to_owned())]
+        );
     }
 }

@@ -15,11 +15,7 @@ use image_format::{Digest, cmdline, slot};
 use jiff::Timestamp;
 use machine_config::first_release::unknown_settings;
 use node_api::reply::{MissingBlocks, UpdateName, Upgrade, UpgradePhase};
-use node_common::control::CONTROL;
-use node_common::control::client;
-use node_common::control::message::{Answer, Order, Request, ShutdownKind, StateName};
 use node_common::image::Image;
-use node_common::monotonic::Monotonic;
 use node_common::notify::Notifier;
 use node_common::paths;
 use node_sys::uncached::Uncached;
@@ -34,6 +30,7 @@ use super::record::{Failure, Record};
 use super::trial::{Trial, Verdict};
 use super::write::{Target, write};
 use crate::config::{self, trusted_keys};
+use crate::health;
 use crate::storage::install::{check_slot, step};
 
 const POLL: Duration = Duration::from_secs(1);
@@ -283,7 +280,10 @@ impl Updater {
         let update = status.update.as_ref().filter(|_| status.phase == UpgradePhase::Written);
         let generation = update.ok_or("no update is written: run the upgrade again")?.generation;
         let upgraded_in = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        Record { upgraded_in: upgraded_in.trim().to_owned(), failure: None, ..Record::load()? }.store()?;
+        let ready_node = crate::machine::load_plain().ok().map(|config| config.header.machine.to_string());
+        let ready_node = ready_node.filter(|name| health::is_node_ready(name));
+        let upgraded_in = upgraded_in.trim().to_owned();
+        Record { upgraded_in, ready_node, failure: None, ..Record::load()? }.store()?;
         system.rename(KernelName { generation, state: KernelState::New }, KernelState::FIRST_TRIAL)?;
         Ok(status)
     }
@@ -331,7 +331,8 @@ impl Updater {
             Situation::FellBack => {
                 let Some(failed) = other else { return Ok(()) };
                 // pstore logs the last messages of a crashed kernel.
-                while waiting_services().map_or(true, |waiting| waiting.iter().any(|name| name == "pstore")) {
+                let waiting = || health::services().map(|services| health::waiting(&services));
+                while waiting().map_or(true, |waiting| waiting.iter().any(|name| name == "pstore")) {
                     thread::sleep(POLL);
                 }
                 report_fallback(system, failed)?;
@@ -350,14 +351,19 @@ impl Updater {
         Ok(())
     }
 
-    /// Waits until the services are ready for long enough. Reboots into the old system if they are not.
+    /// Waits until the machine is healthy. Reboots into the old system if it is not.
     fn judge(&self, running: &Kernel, notifier: &mut Notifier) -> Outcome<()> {
         let minutes = env::var("TRIAL_MINUTES").ok().and_then(|text| text.parse().ok()).unwrap_or(10);
         let mut trial = Trial::new(Duration::from_mins(minutes));
         loop {
             // PID 1 does not answer while it recovers from a crash.
-            let waiting = waiting_services().unwrap_or_else(|why| vec![why]);
-            let verdict = trial.judge(Monotonic::now(), waiting.is_empty());
+            let services = health::services().unwrap_or_default();
+            let check_node = || match Record::load().ok().and_then(|record| record.ready_node) {
+                Some(name) => health::check_node(&name, &services),
+                None => Ok(()),
+            };
+            let readings: Vec<_> = services.iter().map(health::reading).collect();
+            let verdict = trial.judge(health::uptime(), &readings, check_node);
             if verdict == Verdict::Undecided {
                 thread::sleep(POLL);
                 continue;
@@ -377,8 +383,10 @@ impl Updater {
                 notifier.status(&format!("upgraded to version {}", running.version));
                 return Ok(());
             }
-            let reason = format!("not ready within {minutes} min: {}", waiting.join(", "));
-            let log = waiting.iter().take(EXPLAINED).flat_map(|service| explain(service)).collect();
+            let waiting = health::waiting(&services);
+            let problem = if let Verdict::RejectFor(why) = verdict { why } else { waiting.join(", ") };
+            let reason = format!("not ready within {minutes} min: {problem}");
+            let log = waiting.iter().take(EXPLAINED).flat_map(|service| health::explain(service)).collect();
             let failure = Some(Failure { generation, reason: reason.clone(), log });
             // Without STATE, the reason is only on the console.
             if let Err(why) = Record::load().and_then(|record| Record { failure, ..record }.store()) {
@@ -387,9 +395,7 @@ impl Updater {
             system.rename(running.name, running.name.state.failed())?;
             let reason = format!("returning to the version before: {reason}");
             notifier.problem(&reason);
-            let order = Order::Shutdown { kind: ShutdownKind::Reboot, reason, now: false };
-            ask(&Request::Do(order))?;
-            return Ok(());
+            return health::reboot(reason);
         }
     }
 }
@@ -421,31 +427,6 @@ fn report_fallback(system: &System, failed: &Kernel) -> Outcome<()> {
 
 fn open_slot(path: &Path) -> Outcome<File> {
     File::open(path).map_err(doing(&format!("opening {}", path.display())))
-}
-
-fn ask(request: &Request) -> Outcome<Answer> {
-    match client::ask(Path::new(CONTROL), request) {
-        Ok(Answer::Refused(why)) => Err(why),
-        Ok(answer) => Ok(answer),
-        Err(error) => Err(error.to_string()),
-    }
-}
-
-/// Services that should be ready and are not.
-fn waiting_services() -> Outcome<Vec<String>> {
-    let Answer::Services(services) = ask(&Request::Services)? else {
-        return Err("unexpected answer from PID 1".to_owned());
-    };
-    let is_ready = |state| matches!(state, StateName::Ready | StateName::Done);
-    let waiting = services.into_iter().filter(|service| service.wanted && !is_ready(service.state));
-    Ok(waiting.map(|service| service.name).collect())
-}
-
-fn explain(service: &str) -> Vec<String> {
-    match ask(&Request::Explain(service.to_owned())) {
-        Ok(Answer::Explained(lines)) => lines,
-        _ => Vec::new(),
-    }
 }
 
 #[cfg(test)]

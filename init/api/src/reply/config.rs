@@ -23,7 +23,7 @@ wire! {
     /// Outcome of a request to use another config
     #[derive(Eq)]
     pub struct ConfigChange {
-        /// Serial of the newest config that the machine has stored
+        /// Serial of the newest config that the machine has stored, or has on trial
         pub serial: u64,
         /// False if the machine had this config already
         pub changes: bool,
@@ -34,6 +34,25 @@ wire! {
         /// request on new connections until this field is absent
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub confirm_within_ms: Option<u64>,
+    }
+
+    /// A config that the machine has not kept, or not yet
+    #[derive(Eq)]
+    pub struct ConfigTrial {
+        pub serial: u64,
+        pub phase: TrialPhase,
+        /// Why the trial goes on, or why it has failed
+        pub reason: String,
+        /// Errors of the service that has failed
+        pub log: Vec<String>,
+    }
+
+    #[derive(Copy, Eq)]
+    pub enum TrialPhase {
+        Trial,
+        /// Services restart with the last good config
+        RollingBack,
+        RolledBack,
     }
 
     #[derive(Eq)]

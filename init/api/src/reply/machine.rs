@@ -1,5 +1,6 @@
 //! Version and status of the machine.
 
+use super::ConfigTrial;
 use crate::wire;
 
 wire! {
@@ -49,6 +50,9 @@ wire! {
         pub pressure: Vec<Pressure>,
         /// Serial of the active config
         pub config_serial: Option<u64>,
+        /// Absent if the machine has kept its newest config
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub config_trial: Option<ConfigTrial>,
         /// Number of the next event
         pub next_event: u64,
     }

@@ -14,7 +14,7 @@ mod service;
 mod upgrade;
 
 pub use boot::{Boot, BootMark, ServiceBoot};
-pub use config::{Certificate, Certificates, Config, ConfigChange};
+pub use config::{Certificate, Certificates, Config, ConfigChange, ConfigTrial, TrialPhase};
 pub use error::{ErrorCode, ErrorReply};
 pub use etcd::{Etcd, EtcdMember, EtcdSnapshot};
 pub use event::Event;

@@ -3,7 +3,7 @@
 use std::os::fd::AsFd;
 
 use node_common::control::message::{
-    Answer, EVENTS_MAX, LogPipe, Order, Request, ServiceView, SupervisorStats,
+    Answer, EVENTS_MAX, LogPipe, Order, Request, ServiceView, ShutdownKind, SupervisorStats,
 };
 use node_common::log_command::PID1;
 use node_common::monotonic::Monotonic;
@@ -15,10 +15,11 @@ use crate::service::core::Event;
 use crate::service::processes::ServiceProcesses;
 
 const APID: &str = "apid";
+const CONFIG: &str = "config";
 const LOGIND: &str = "logind";
 const PROBED: &str = "probed";
 /// They restart services for a new configuration.
-const CONFIGURING: [&str; 2] = ["config", "pki"];
+const CONFIGURING: [&str; 2] = [CONFIG, "pki"];
 
 impl Supervisor {
     pub(super) fn receive_requests(&mut self, slot: usize, now: Monotonic) {
@@ -59,6 +60,12 @@ impl Supervisor {
             Request::Do(order) if is_root || self.is_service(client, APID) => self.execute(&order, now),
             Request::Do(order @ (Order::Reload(_) | Order::Restart(_)))
                 if CONFIGURING.iter().any(|name| self.is_service(client, name)) =>
+            {
+                self.execute(&order, now)
+            }
+            // Only a reboot undoes some sysctls of a config.
+            Request::Do(order @ Order::Shutdown { kind: ShutdownKind::Reboot, .. })
+                if self.is_service(client, CONFIG) =>
             {
                 self.execute(&order, now)
             }

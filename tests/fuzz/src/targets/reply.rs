@@ -108,6 +108,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
             full_us: 0,
         }],
         config_serial: Some(3),
+        config_trial: None,
         next_event: 44,
     };
     let version = Version {

@@ -43,6 +43,7 @@ fn state() -> State {
         load: [0.5, 0.0, 0.0],
         pressure: Vec::new(),
         config_serial: Some(1),
+        config_trial: None,
         next_event: 2,
     };
     state.apply(Update::Status("cp1".to_owned(), Ok(Box::new(status))));

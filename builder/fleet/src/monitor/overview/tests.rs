@@ -27,6 +27,7 @@ fn status(stage: Stage) -> Status {
         load: [0.0; 3],
         pressure: Vec::new(),
         config_serial: None,
+        config_trial: None,
         next_event: 0,
     }
 }

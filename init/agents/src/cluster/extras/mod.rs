@@ -108,7 +108,10 @@ impl Extras {
             refused = pass.delete_obsolete().await?;
             pass.record.manifests.clone_from(&self.digest);
         }
-        let own = refused.iter().filter(|(origin, _)| *origin == Origin::Operator).take(REFUSALS_MAX);
+        // An add-on's object matters to `apply` if it holds deletions up.
+        let is_unfinished = pass.record.manifests != self.digest;
+        let own = refused.iter().filter(|(origin, _)| *origin == Origin::Operator || is_unfinished);
+        let own = own.take(REFUSALS_MAX);
         let line = |why: &String| why.replace('\n', " ").chars().take(REFUSAL_CHARS_MAX).collect();
         pass.record.refused = Some(own.map(|(_, why)| line(why)).collect());
         pass.save().await?;
