@@ -199,6 +199,12 @@ fn show(args: &Show, context: &Context) -> Result<()> {
 }
 
 fn disk(args: &Disk) -> Result<()> {
+    let is_stale = fleet::cluster::git::is_stale(&args.cluster);
+    anyhow::ensure!(
+        !is_stale,
+        "git has brought other configs: run slipway cluster unpack {}",
+        args.cluster.display()
+    );
     let directory = args.cluster.join("machines");
     let path = directory.join(format!("{}.slipway", args.machine));
     let envelope = fs::read(&path).with_context(|| {

@@ -7,3 +7,4 @@ pub mod monitor;
 pub mod node;
 pub mod recovery;
 pub mod rollout;
+mod wait;

@@ -5,10 +5,9 @@ use std::convert::Infallible;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
-use fleet::changes::{Cluster, Surroundings};
+use fleet::changes::{Cluster, Signer, Surroundings};
 use fleet::cluster::{directory, keys};
 use fleet::node::Site;
 use fleet::node::site::LabPorts;
@@ -19,6 +18,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use images::profile::Catalog;
+use machine_config::machine::Header;
 use machine_config::{MachineConfig, first_release};
 use node_api::reply::ConfigChange;
 use progress::Progress;
@@ -32,12 +32,12 @@ use trust::envelope::{signer, verify};
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/tests/releases");
 
-/// A machine of a release. Its replies are recorded, except the serial of its config.
+/// A machine of a release. Its replies are recorded, except those about its config.
 struct FakeMachine {
     name: String,
     replies: Value,
     is_of_first_release: bool,
-    serial: AtomicU64,
+    header: Mutex<Header>,
 }
 
 impl FakeMachine {
@@ -48,7 +48,7 @@ impl FakeMachine {
         let release = if is_of_first_release { &release.with_file_name("35c7354") } else { release };
         let replies = fs::read_to_string(release.join("replies.json")).unwrap();
         let replies = serde_json::from_str(&replies.replace("\"s1\"", &format!("{name:?}"))).unwrap();
-        Arc::new(Self { name, replies, is_of_first_release, serial: AtomicU64::new(config.header.serial) })
+        Arc::new(Self { name, replies, is_of_first_release, header: Mutex::new(config.header.clone()) })
     }
 
     /// Returns the address of its node API, which runs until the test ends.
@@ -82,7 +82,11 @@ impl FakeMachine {
         let path = request.uri().path().to_owned();
         let mut reply = self.replies[&path].clone();
         match path.as_str() {
-            "/v1/config" if request.method() == "GET" => reply = Value::Null,
+            "/v1/config" if request.method() == "GET" => {
+                let Header { serial, issued, .. } = *self.header.lock().unwrap();
+                reply = json!({ "machine": self.name, "cluster": "", "role": "", "serial": serial, "source": "",
+                    "issued": issued, "expires": "", "text": "" });
+            }
             "/v1/config" => reply = self.accept(&request.into_body().collect().await.unwrap().to_bytes()),
             "/v1/status" => reply["config_serial"] = self.serial().into(),
             _ => {}
@@ -101,7 +105,7 @@ impl FakeMachine {
         assert!(unknown.is_empty() || !self.is_of_first_release, "machines of 35c7354 refuse {unknown:?}");
         let header = MachineConfig::parse(text).unwrap().header;
         assert_eq!(header.machine.as_str(), self.name);
-        let before = self.serial.swap(header.serial, Ordering::Relaxed);
+        let before = std::mem::replace(&mut *self.header.lock().unwrap(), header.clone()).serial;
         assert!(header.serial >= before, "machines refuse lower serials");
         json!(ConfigChange {
             serial: header.serial,
@@ -112,7 +116,7 @@ impl FakeMachine {
     }
 
     fn serial(&self) -> u64 {
-        self.serial.load(Ordering::Relaxed)
+        self.header.lock().unwrap().serial
     }
 }
 
@@ -151,13 +155,13 @@ async fn clusters_of_every_release_can_be_changed_and_renewed() {
         let inventory = || fs::read_to_string(cluster.join("node-api/machines.toml")).unwrap();
         let (created, listed) = (serials(), inventory());
         {
-            let mut opened = Cluster::load(&cluster, Some(&key), around).unwrap();
+            let mut opened = Cluster::load(&cluster, Some(&key), Signer::OwnKey, around).unwrap();
             let configs = opened.edited(false).unwrap();
             opened.apply(configs).await.unwrap();
         }
         let applied = serials();
         assert_eq!(applied != created, is_outdated, "{}", sample.display());
-        Cluster::load(&cluster, Some(&key), around).unwrap().renew().await.unwrap();
+        Cluster::load(&cluster, Some(&key), Signer::OwnKey, around).unwrap().renew().await.unwrap();
         let are_renewed = serials().iter().zip(&applied).all(|(new, old)| new > old);
         assert!(are_renewed, "{}", sample.display());
         assert_eq!(inventory(), listed, "older versions of slipway read it, too");

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use fleet::changes::{Cluster, Surroundings};
+use fleet::changes::{Cluster, Signer, Surroundings};
 use fleet::cluster::{Plan, create, directory};
 use fleet::monitor::Monitor;
 use fleet::monitor::overview::Level;
@@ -314,7 +314,7 @@ fn a_label_reaches_300_machines_over_a_bounded_number_of_connections() {
         report: &report,
     };
     let started = Instant::now();
-    let mut changed = Cluster::load(&cluster, Some(&key), around).unwrap();
+    let mut changed = Cluster::load(&cluster, Some(&key), Signer::OwnKey, around).unwrap();
     let configs = changed.edited(false).unwrap();
     let prepared = started.elapsed();
     runtime.block_on(changed.apply(configs)).unwrap();

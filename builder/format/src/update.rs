@@ -69,14 +69,27 @@ fn is_x86_64(arch: &str) -> bool {
     arch == X86_64
 }
 
+// Not as sources: machines show only the text, and the command would show the cause twice.
+impl From<io::Error> for UpdateError {
+    fn from(error: io::Error) -> Self {
+        Self::Read(error)
+    }
+}
+
+impl From<serde_json::Error> for UpdateError {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Header(error)
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum UpdateError {
     #[error("reading the update: {0}")]
-    Read(#[from] io::Error),
+    Read(io::Error),
     #[error("not an update: it does not begin with the line \"slipway-update 1\"")]
     NotAnUpdate,
     #[error("the signed header is invalid: {0}")]
-    Header(#[from] serde_json::Error),
+    Header(serde_json::Error),
     #[error("the update is damaged: its index differs from the signed one")]
     Index,
     #[error("the update is larger than a disk has space for")]

@@ -1,9 +1,8 @@
 //! `slipway cluster apply`: brings the machines to the state that cluster.toml describes.
 
-use std::collections::BTreeMap;
-
 use anyhow::Result;
-use fleet::changes::Cluster;
+use fleet::changes::{Review, Signer};
+use fleet::cluster::{age_file, git};
 use machine_config::MachineName;
 use serde_json::{Value, json};
 
@@ -14,7 +13,7 @@ use crate::Context;
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Only show what would change
+    /// Only show what would change. Needs no key in an encrypted directory
     #[arg(long)]
     dry_run: bool,
     /// Remove the config and all data of machines that leave, before they shut down. Default: their disks keep everything
@@ -26,17 +25,19 @@ pub struct Args {
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    change(&args.cluster, context, async |cluster| {
+    let directory = &args.cluster.directory;
+    if args.dry_run && git::is_encrypted(directory) && !age_file::key_path().is_ok_and(|path| path.exists()) {
+        context.progress.note("without an age key, only changes of the description and its files are shown");
+        print(&Review::without_secrets(directory, &context.catalog()?, args.reset)?, context);
+        return Ok(());
+    }
+    change(&args.cluster, Signer::OwnKey, context, async |cluster| {
         if args.overwrite {
             cluster.overwrite().await?;
         }
         let configs = cluster.edited(args.reset)?;
-        let changes = cluster.changes(&configs)?;
-        if !context.json {
-            print(cluster, &changes);
-        } else if args.dry_run {
-            let change = |(change, machines)| json!({ "change": change, "machines": machines });
-            println!("{}", changes.iter().map(change).collect::<Value>());
+        if args.dry_run || !context.json {
+            print(&cluster.review(&configs)?, context);
         }
         if !args.dry_run {
             cluster.apply(configs).await?;
@@ -46,13 +47,17 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     })
 }
 
-fn print(cluster: &Cluster<'_>, changes: &BTreeMap<String, Vec<MachineName>>) {
-    if changes.is_empty() {
+fn print(review: &Review, context: &Context) {
+    if context.json {
+        let change = |(change, machines)| json!({ "change": change, "machines": machines });
+        return println!("{}", review.changes.iter().map(change).collect::<Value>());
+    }
+    if review.changes.is_empty() {
         println!("cluster.toml has no changes");
     }
-    for (change, machines) in changes {
+    for (change, machines) in &review.changes {
         let names: Vec<&str> = machines.iter().map(MachineName::as_str).collect();
-        let names = if cluster.are_all(machines) { "all machines".to_owned() } else { names.join(", ") };
+        let names = if review.are_all(machines) { "all machines".to_owned() } else { names.join(", ") };
         println!("{names}: {change}");
     }
 }

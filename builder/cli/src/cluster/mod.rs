@@ -1,6 +1,7 @@
 //! `slipway cluster`: creates, changes and renews clusters and their credentials.
 
 mod apply;
+mod encrypt;
 mod example;
 mod kubeconfig;
 mod renew;
@@ -11,11 +12,11 @@ use std::path::{Path, PathBuf};
 
 use ::node_api::Role;
 use anyhow::{Context as _, Result, anyhow, bail};
-use fleet::changes::{Cluster, Surroundings};
+use fleet::changes::{Cluster, Signer, Surroundings};
 use fleet::cluster::create::{certificate_path, create, write_client};
+use fleet::cluster::description::PlannedMachine;
 use fleet::cluster::node_api::{self, NodeApi};
-use fleet::cluster::plan::PlannedMachine;
-use fleet::cluster::{Plan, directory, files};
+use fleet::cluster::{Plan, directory, files, git};
 use jiff::Timestamp;
 use machine_config::MachineName;
 use serde_json::{Value, json};
@@ -47,6 +48,10 @@ enum Verb {
     Kubeconfig(kubeconfig::Args),
     /// Create a client certificate for the node API
     Client(Client),
+    /// Encrypt the secrets to the age keys of operators, so that the directory can be in git
+    Encrypt(encrypt::Args),
+    /// Make the configs and your credentials in a clone of an encrypted directory
+    Unpack(encrypt::UnpackArgs),
 }
 
 /// The cluster and the key of verbs that change it.
@@ -102,22 +107,16 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         Verb::Rotate(args) => rotate::run(&args, context),
         Verb::Kubeconfig(args) => kubeconfig::run(&args, context),
         Verb::Client(args) => client(&args, context),
+        Verb::Encrypt(args) => encrypt::run(&args, context),
+        Verb::Unpack(args) => encrypt::unpack(&args, context),
     }
 }
 
 /// Runs a change of a cluster, and prints what happens on each machine.
 fn change(
     args: &ClusterArgs,
+    signer: Signer,
     context: &Context,
-    run: impl AsyncFnOnce(&mut Cluster<'_>) -> Result<()>,
-) -> Result<()> {
-    change_with(args, context, |around| Cluster::load(&args.directory, args.key.as_deref(), around), run)
-}
-
-fn change_with(
-    args: &ClusterArgs,
-    context: &Context,
-    load: impl FnOnce(Surroundings<'_>) -> Result<Cluster<'_>>,
     run: impl AsyncFnOnce(&mut Cluster<'_>) -> Result<()>,
 ) -> Result<()> {
     let outcomes = RefCell::new(Vec::new());
@@ -133,8 +132,12 @@ fn change_with(
         progress: &context.progress,
         report: &report,
     };
-    let mut cluster = load(around)?;
+    let mut cluster = Cluster::load(&args.directory, args.key.as_deref(), signer, around)?;
+    let before = git::digest(&args.directory).ok();
     let outcome = runtime()?.block_on(run(&mut cluster));
+    if git::digest(&args.directory).ok() != before {
+        context.progress.note(&format!("commit and push {} now", args.directory.display()));
+    }
     let outcomes = outcomes.take();
     if !outcomes.is_empty() {
         println!("{}", Value::Array(outcomes));

@@ -1,9 +1,9 @@
 //! `slipway cluster renew`: certificates and tokens that machines cannot renew by themselves.
 
 use anyhow::Result;
-use fleet::changes::Cluster;
+use fleet::changes::Signer;
 
-use super::{ClusterArgs, change_with};
+use super::{ClusterArgs, change};
 use crate::Context;
 use crate::node::preview;
 
@@ -17,18 +17,10 @@ pub struct Args {
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    let ClusterArgs { directory, key } = &args.cluster;
-    change_with(
-        &args.cluster,
-        context,
-        // Only a named key replaces the signer: the default one may be a new computer's own.
-        |around| match key {
-            Some(key) => Cluster::load_for_new_key(directory, key, around),
-            None => Cluster::load(directory, None, around),
-        },
-        async |cluster| match args.dry_run {
-            true => preview::print(&cluster.preview().await?, context),
-            false => cluster.renew().await,
-        },
-    )
+    // Only a named key replaces the signer: the default one may be a new computer's own.
+    let signer = if args.cluster.key.is_some() { Signer::Any } else { Signer::OwnKey };
+    change(&args.cluster, signer, context, async |cluster| match args.dry_run {
+        true => preview::print(&cluster.preview().await?, context),
+        false => cluster.renew().await,
+    })
 }

@@ -40,7 +40,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         Secret::Bootstrap => changes::Secret::Bootstrap,
         Secret::Ca => changes::Secret::Ca,
     };
-    change(&args.cluster, context, async |cluster| match args.dry_run {
+    change(&args.cluster, changes::Signer::OwnKey, context, async |cluster| match args.dry_run {
         true => preview::print(&cluster.preview().await?, context),
         false => cluster.rotate(secret).await,
     })

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context as _, Result, bail};
 use fleet::cluster::Plan;
-use fleet::cluster::plan::PlannedMachine;
+use fleet::cluster::description::PlannedMachine;
 use ipnet::IpNet;
 use lab::{CableSpec, Card, Mac, Subnet};
 use machine_config::link::{Bond, CardSelector, DEFAULT_MTU, Link, card_owners};

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use fleet::kubernetes::objects::{self, List};
 use fleet::monitor::pods::{self, Phase, Pod};
 use indicatif::HumanBytes;
 use lab::{LabDir, LabName};
@@ -12,7 +13,7 @@ use lab_registry::ImageStore;
 use lab_registry::archive::Archive;
 use lab_registry::room::{self, Before};
 use progress::{Amount, Outcome};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{find_lab, kubectl, labs};
 use crate::Context;
@@ -151,14 +152,14 @@ fn pull(dir: &LabDir, batch: usize, images: &[&str]) -> Result<()> {
 
 /// Says for a list of pods on which nodes they have not started, and why.
 fn waiting_nodes(list: &str) -> Option<String> {
-    let list: Value = serde_json::from_str(list).ok()?;
+    let list: List<objects::Pod> = serde_json::from_str(list).ok()?;
     let describe = |pod: Pod| match pod.phase {
         Phase::Starting(why) | Phase::Failing(why) => {
             Some(format!("{}: {why}", pod.node.as_deref().unwrap_or("a node")))
         }
         Phase::Running | Phase::Done | Phase::Terminating => None,
     };
-    let nodes: Vec<String> = list["items"].as_array()?.iter().map(pods::parse).filter_map(describe).collect();
+    let nodes: Vec<String> = list.items.iter().map(pods::summarise).filter_map(describe).collect();
     (!nodes.is_empty()).then(|| format!("waiting for {}", nodes.join("; ")))
 }
 

@@ -23,6 +23,7 @@ pub mod running;
 mod secure_boot;
 mod setup;
 mod status;
+mod throwaway;
 mod timeline;
 mod up;
 mod watch;
@@ -37,6 +38,8 @@ use fleet::cluster::config_disk;
 use lab::{HostService, LabName, Labs, Protocol};
 
 use crate::Context;
+
+pub use throwaway::{Throwaway, ThrowawayArgs};
 
 /// A cluster on this host.
 #[derive(Debug, clap::Args)]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use fleet::cluster::Plan;
-use fleet::cluster::plan::PlannedMachine;
+use fleet::cluster::description::PlannedMachine;
 use lab::{DriverSpec, ForwardSpec, LabName, LabSpec, MachineSpec, Network};
 use lab_registry::server as registry;
 use machine_config::link::Traffic;

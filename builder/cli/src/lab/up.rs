@@ -9,11 +9,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use fleet::cluster::create::create_with;
 use fleet::cluster::private_file::{self, Readers};
-use fleet::cluster::{Plan, keys};
+use fleet::cluster::{Plan, Secrets, git, keys};
 use jiff::Timestamp;
-use lab::{DriverSpec, LabDir, LabName, Labs};
+use lab::{DriverSpec, LabDir, LabName, Labs, SupervisorGuard};
 use machine_config::Part;
+use machine_config::encryption::EncryptionKeys;
 use machine_config::kubernetes::NetworkPlugin;
 
 use super::artifacts::Artifacts;
@@ -29,9 +31,10 @@ use crate::{Context, OUT, freshness, image_directory};
 const DESCRIPTION: &str = "cluster.toml";
 
 /// A new cluster for a lab.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Topology {
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Topology {
     /// One machine of each role
+    #[default]
     Small,
     /// One machine for everything
     Single,
@@ -55,56 +58,56 @@ impl Topology {
     }
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Args {
     /// Name of the new lab. Default: the cluster's name
     #[arg(value_parser = lab_name)]
-    lab: Option<LabName>,
+    pub(super) lab: Option<LabName>,
     /// Machines of the new cluster
     #[arg(long, value_enum, default_value_t = Topology::Small)]
-    topology: Topology,
+    pub(super) topology: Topology,
     /// Boot the cluster in this directory, which slipway cluster new made. Default: a new cluster
     #[arg(long, value_name = "DIR", conflicts_with = "topology")]
-    cluster: Option<PathBuf>,
+    pub(super) cluster: Option<PathBuf>,
     /// Directory of the images. Default: `images` beside this program, or else `out`, where missing and outdated ones are built
     #[arg(long, value_name = "DIR")]
-    images: Option<PathBuf>,
+    pub(super) images: Option<PathBuf>,
     /// Driver of the machines. Default: qemu where KVM works, or else uml
     #[arg(long, value_enum)]
-    driver: Option<driver::Kind>,
+    pub(super) driver: Option<driver::Kind>,
     #[command(flatten)]
-    hardware: HardwareArgs,
+    pub(super) hardware: HardwareArgs,
     /// QEMU program, or directory with unpacked Debian packages. Default: the locked QEMU
     #[arg(long, value_name = "PATH")]
-    qemu: Option<PathBuf>,
+    pub(super) qemu: Option<PathBuf>,
     /// Key that signs a new cluster's configs. Default: ~/.config/slipway/keys/config.key, or else a new key
     #[arg(long, value_name = "FILE")]
-    key: Option<PathBuf>,
+    pub(super) key: Option<PathBuf>,
     /// Fail after this time. Default: 300, or 1200 for QEMU without KVM
     #[arg(long, value_name = "SECONDS")]
-    timeout: Option<u64>,
+    pub(super) timeout: Option<u64>,
     /// Boot only this machine; repeat for more
     #[arg(long, value_name = "MACHINE")]
-    only: Vec<String>,
+    pub(super) only: Vec<String>,
     /// Return without waiting for the machines
     #[arg(long)]
-    no_wait: bool,
+    pub(super) no_wait: bool,
     /// Use this disk image in place of a machine's new disk; repeat for more disks
     #[arg(long, value_name = "MACHINE=FILE", value_parser = data_disk)]
-    data_disk: Vec<(String, PathBuf)>,
+    pub(super) data_disk: Vec<(String, PathBuf)>,
     /// Give this machine other than the usual memory; repeat for more machines
     #[arg(long, value_name = "MACHINE=MIB", value_parser = memory)]
-    memory: Vec<(String, u32)>,
+    pub(super) memory: Vec<(String, u32)>,
     /// Let machines reach this TCP port of the host's loopback address, at the gateway's address; repeat for more
     #[arg(long, value_name = "PORT")]
-    publish: Vec<u16>,
+    pub(super) publish: Vec<u16>,
     /// Record the lab's network traffic in network.pcap
     #[arg(long)]
-    capture: bool,
+    pub(super) capture: bool,
     /// Connect this tap interface of the host to the lab's network, and leave DHCP to servers behind it. Create one with:
     /// ip tuntap add NAME mode tap user $USER
     #[arg(long, value_name = "NAME")]
-    tap: Option<String>,
+    pub(super) tap: Option<String>,
 }
 
 /// Parses the name of a new lab. A cluster's directory is a likely mistake, so the error names the right option.
@@ -129,10 +132,41 @@ fn memory(text: &str) -> Result<(String, u32), String> {
     Ok((machine.to_owned(), mib.parse().map_err(|_| wrong())?))
 }
 
+/// A lab that goes down with its guard.
+pub(super) struct Booted {
+    pub labs: Labs,
+    pub name: LabName,
+    pub dir: LabDir,
+    pub record: UpRecord,
+    pub guard: SupervisorGuard,
+    took: Duration,
+    has_plugin: bool,
+}
+
 pub fn run(args: Args, context: &Context) -> Result<()> {
-    let images = absolute(&image_directory(args.images.as_deref()))?;
     let text = description(args.cluster.as_deref(), args.topology)?;
-    let plan = Plan::parse(&text, &context.catalog()?)
+    if let Some(cluster) = &args.cluster {
+        git::unpack_if_stale(cluster, &context.catalog()?)?;
+    }
+    let Booted { labs, name, dir, record, guard, took, has_plugin } = boot(&args, &text, None, context)?;
+    guard.detach()?;
+    print_result(&labs, &name, &dir, &record, took, &args, context)?;
+    if !has_plugin && !context.json {
+        println!("nodes get ready when you have installed a network plugin, for example with:");
+        println!("      slipway lab kubectl {name} -- apply --filename FILE");
+    }
+    Ok(())
+}
+
+/// A new cluster encrypts Secrets with `keys`, if there are any.
+pub(super) fn boot(
+    args: &Args,
+    text: &str,
+    keys: Option<EncryptionKeys>,
+    context: &Context,
+) -> Result<Booted> {
+    let images = absolute(&image_directory(args.images.as_deref()))?;
+    let plan = Plan::parse(text, &context.catalog()?)
         .map_err(|error| anyhow!("{error}"))
         .context("checking the cluster's description")?;
     let name: LabName = match args.lab.clone() {
@@ -153,7 +187,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
     }
     let options = LabOptions {
         name: name.clone(),
-        driver: prepare(&args, &plan, &images, &labs, context)?,
+        driver: prepare(args, &plan, &images, &labs, context)?,
         hardware: args.hardware.clone(),
         only: &args.only,
         data_disks,
@@ -172,7 +206,9 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         None => {
             let cluster = dir.path().join("cluster.made");
             let key = signing_key(args.key.as_deref(), &dir)?;
-            fleet::cluster::create::create(&plan, &text, &cluster, Some(&key), Timestamp::now())?;
+            let mut secrets = Secrets::generate(&plan, Timestamp::now())?;
+            secrets.encryption_key = keys.unwrap_or(secrets.encryption_key);
+            create_with(&secrets, &plan, text, &cluster, Some(&key), Timestamp::now())?;
             cluster
         }
     };
@@ -215,13 +251,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         }
         record.write(&dir)?;
     }
-    guard.detach()?;
-    print_result(&labs, &name, &dir, &record, power_on.elapsed(), &args, context)?;
-    if !has_plugin && !context.json {
-        println!("nodes get ready when you have installed a network plugin, for example with:");
-        println!("      slipway lab kubectl {name} -- apply --filename FILE");
-    }
-    Ok(())
+    Ok(Booted { labs, name, dir, record, guard, took: power_on.elapsed(), has_plugin })
 }
 
 /// Chooses the driver, and downloads and builds what the lab needs.

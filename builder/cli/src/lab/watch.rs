@@ -8,11 +8,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use fleet::kubernetes::objects::{List, Node};
 use lab::{LabDir, Labs};
 use lab_boot::log::BootLog;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use progress::{Amount, Outcome, Task};
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::failure::{self, MachineReport};
@@ -34,12 +36,13 @@ pub struct Interrupt {
 }
 
 impl Interrupt {
-    /// Stops signals from ending this process.
+    fn set() -> SigSet {
+        [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].into_iter().collect()
+    }
+
+    /// Stops signals from ending this process, as long as the result exists.
     pub fn listen() -> Result<Self> {
-        let mut set = SigSet::empty();
-        for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP] {
-            set.add(signal);
-        }
+        let set = Self::set();
         set.thread_block().context("blocking signals")?;
         let signals = SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
             .context("listening for signals")?;
@@ -48,6 +51,13 @@ impl Interrupt {
 
     fn received(&self) -> bool {
         matches!(self.signals.read_signal(), Ok(Some(_)))
+    }
+}
+
+impl Drop for Interrupt {
+    fn drop(&mut self) {
+        // Fails only for an invalid argument.
+        let _ = Self::set().thread_unblock();
     }
 }
 
@@ -293,19 +303,9 @@ impl Drop for Nodes {
     }
 }
 
-/// The names of the nodes whose condition Ready is True.
 fn ready_nodes(list: &Value) -> Vec<String> {
-    let items = list.get("items").and_then(Value::as_array);
-    let is_ready = |node: &&Value| {
-        let conditions = node.pointer("/status/conditions").and_then(Value::as_array);
-        conditions.is_some_and(|all| all.iter().any(|one| one["type"] == "Ready" && one["status"] == "True"))
-    };
-    let names = items
-        .into_iter()
-        .flatten()
-        .filter(is_ready)
-        .filter_map(|node| node.pointer("/metadata/name")?.as_str());
-    names.map(str::to_owned).collect()
+    let nodes = List::<Node>::deserialize(list).map(|list| list.items).unwrap_or_default();
+    nodes.into_iter().filter(Node::is_ready).map(|node| node.metadata.name).collect()
 }
 
 #[cfg(test)]

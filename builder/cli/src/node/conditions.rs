@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::mpsc;
 
 use anyhow::{Context as _, Result};
+use fleet::kubernetes::objects::{List, Node};
 use node_api::reply::{Alarm, Stage, Status};
-use serde_json::Value;
 use tokio::time::timeout;
 
 use super::runtime;
@@ -25,8 +25,7 @@ pub(super) fn request(args: &TargetArgs) -> Result<impl Fn(&mut Status) + use<>>
     if let Ok(Some(api)) = args.find_kubernetes().inspect_err(warn) {
         let limit = args.connect_timeout();
         runtime()?.spawn(async move {
-            let nodes =
-                async { Ok(timeout(limit, api.get_once(NODES)).await.context("no answer in time")??) };
+            let nodes = async { timeout(limit, api.read_once(NODES)).await.context("no answer in time")? };
             match nodes.await {
                 Ok(nodes) => drop(sender.send(alarms(&nodes))),
                 Err(error) => warn(&error),
@@ -46,17 +45,13 @@ fn warn(error: &anyhow::Error) {
     tracing::warn!("the Kubernetes API does not say which Nodes have problems: {error:#}");
 }
 
-fn alarms(nodes: &Value) -> Alarms {
-    let of_node = |node: &Value| {
-        let name = node["metadata"]["name"].as_str()?.to_owned();
-        Some((name, fleet::kubernetes::node::alarms(node)))
-    };
-    nodes["items"].as_array().into_iter().flatten().filter_map(of_node).collect()
+fn alarms(nodes: &List<Node>) -> Alarms {
+    nodes.items.iter().map(|node| (node.metadata.name.clone(), node.alarms())).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -68,7 +63,7 @@ mod tests {
             node("w1", [condition("DiskPressure", "True", "kubelet has disk pressure"), condition("Ready", "True", "")]),
             node("w2", [condition("DiskPressure", "False", ""), condition("Ready", "Unknown", "Kubelet stopped posting node status.")]),
         ] });
-        let alarms = alarms(&nodes);
+        let alarms = alarms(&serde_json::from_value(nodes).unwrap());
         let texts = |name: &str| alarms[name].iter().map(|alarm| alarm.text.as_str()).collect::<Vec<_>>();
         assert_eq!(texts("w1"), ["the Node has DiskPressure: kubelet has disk pressure"]);
         assert_eq!(texts("w2"), ["the Node is not Ready: Kubelet stopped posting node status."]);

@@ -138,7 +138,9 @@ pub fn run(verb: Verb, context: &Context) -> Result<()> {
 /// The name that other operators see.
 pub(super) fn operator() -> Result<String> {
     let host = nix::unistd::gethostname().context("reading this host's name")?;
-    let user = std::env::var("USER").unwrap_or_else(|_| nix::unistd::getuid().to_string());
+    let uid = nix::unistd::getuid();
+    let named = || Some(nix::unistd::User::from_uid(uid).ok()??.name);
+    let user = std::env::var("USER").ok().or_else(named).unwrap_or_else(|| uid.to_string());
     Ok(format!("{user}@{} (process {})", host.display(), std::process::id()))
 }
 

@@ -24,7 +24,7 @@ pub struct Args {
     /// Shut down afterwards, instead of waiting for a config
     #[arg(long)]
     power_off: bool,
-    /// Also reset a member of etcd or the last control plane of the cluster
+    /// Also reset a member of etcd, or the last control plane or load balancer that works
     #[arg(long)]
     force: bool,
     /// Do not ask
@@ -40,6 +40,9 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let objection = objection(machine, &selected.load_all()?, &context.catalog()?.roles);
     if let Some(why) = objection.filter(|_| !args.force) {
         bail!("{name} was not reset: {why}");
+    }
+    if !args.force {
+        runtime()?.block_on(selected.fleet(context)?.refuse_needed(&selected.names()))?;
     }
     confirm(&loss(name, args.keep_data), args.yes)?;
     let request = ResetRequest { keep_data: args.keep_data, power_off: args.power_off };

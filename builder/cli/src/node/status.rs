@@ -6,7 +6,7 @@ use anyhow::Result;
 use fleet::cluster::directory::read_serial;
 use fleet::node::ApiRequest;
 use node_api::Verb;
-use node_api::reply::{Stage, Status};
+use node_api::reply::{Alarm, Stage, Status, TrialPhase};
 
 use super::conditions;
 use super::show::{self, bytes, duration};
@@ -21,15 +21,21 @@ pub struct Args {
     target: TargetArgs,
 }
 
+const BEHIND: &str = "this directory is behind";
 const HEAD: [&str; 8] = ["ROLE", "STAGE", "UPTIME", "SERVICES", "MEMORY", "LOAD", "CONFIG", "PROBLEM"];
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let request = ApiRequest::new(Verb::Status);
     let add_conditions = conditions::request(&args.target)?;
-    if context.json {
-        return show::json(&args.target, &args.target.load()?, &request, add_conditions);
-    }
     let directory = args.target.directory()?;
+    if context.json {
+        return show::json(&args.target, &args.target.load()?, &request, |status: &mut Status| {
+            add_conditions(status);
+            if own_serial(status, &directory).is_some_and(|own| Some(own) < status.config_serial) {
+                status.alarms.push(Alarm { service: "config".to_owned(), text: BEHIND.to_owned() });
+            }
+        });
+    }
     show::table::<Status>(&args.target, context, &request, &HEAD, |status| {
         let mut status = status.clone();
         add_conditions(&mut status);
@@ -62,15 +68,20 @@ fn row(status: &Status, directory: &Path) -> Vec<Cell> {
 /// The serial of the running config, and how the cluster's directory differs. Some users have only credentials in it.
 fn config(status: &Status, directory: &Path) -> Cell {
     let Some(running) = status.config_serial else { return "".into() };
-    match status.machine.parse().ok().and_then(|name| read_serial(directory, &name)) {
-        Some(own) if own < running => {
-            Cell::new(format!("serial {running}; this directory is behind"), Severity::Busy)
+    match own_serial(status, directory) {
+        _ if status.config_trial.as_ref().is_some_and(|trial| trial.phase == TrialPhase::Trial) => {
+            Cell::new(format!("serial {running}, on trial"), Severity::Busy)
         }
+        Some(own) if own < running => Cell::new(format!("serial {running}; {BEHIND}"), Severity::Busy),
         Some(own) if own > running => {
             Cell::new(format!("serial {running}; {own} is not in use yet"), Severity::Busy)
         }
         _ => format!("serial {running}").into(),
     }
+}
+
+fn own_serial(status: &Status, directory: &Path) -> Option<u64> {
+    read_serial(directory, &status.machine.parse().ok()?)
 }
 
 pub(super) fn stage(stage: Stage) -> Cell {

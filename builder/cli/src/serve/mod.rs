@@ -58,6 +58,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, context: &Context) -> Result<()> {
+    fleet::cluster::git::unpack_if_stale(&args.cluster, &context.catalog()?)?;
     let plan = directory::read_plan(&args.cluster, &context.catalog()?)?;
     let settings = settings(args, &plan)?;
     for problem in problems(&settings.machines, &settings.images) {

@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use jiff::Timestamp;
-use machine_config::MachineConfig;
 use node_api::Verb;
 use node_api::reply::Config;
 use serde_json::json;
@@ -13,6 +11,7 @@ use tokio::time::timeout;
 use super::Cluster;
 use crate::cluster::differences::from_redacted;
 use crate::kubernetes::Kubernetes;
+use crate::kubernetes::objects::Lease;
 use crate::node::running_keys::numbers;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, fan_out};
 use crate::rollout::lock;
@@ -25,19 +24,33 @@ const DIFFERENCES_MAX: usize = 20;
 impl Cluster<'_> {
     /// Lets the next change replace configs that this directory does not have.
     pub async fn overwrite(&mut self) -> Result<()> {
-        let keys = self.secrets.encryption_key.all().iter().map(|key| key.number).collect();
         for running in self.unknown_configs().await? {
-            ensure!(
-                numbers(&running)?.is_subset(&keys),
-                "{} has a key for Secrets that secrets.toml lacks, and no Secret could be read without it: get the newer \
-                 directory",
-                running.machine
-            );
+            self.check_keys(&running)?;
             if let Some(own) = self.current.get_mut(&running.machine.parse()?) {
-                own.header.serial = running.serial;
+                own.header.serial = own.header.serial.max(running.serial);
             }
         }
         self.overwrites = true;
+        Ok(())
+    }
+
+    /// Asks a machine again, just before it gets its config: it may have been off at the first check.
+    pub(super) fn check_before_delivery(&self, running: &Config) -> Result<()> {
+        if !self.is_unknown(running) {
+            return Ok(());
+        }
+        ensure!(self.overwrites, "{}", behind(running.serial));
+        self.check_keys(running)
+    }
+
+    fn check_keys(&self, running: &Config) -> Result<()> {
+        let keys = self.secrets.encryption_key.all().iter().map(|key| key.number).collect();
+        ensure!(
+            numbers(running)?.is_subset(&keys),
+            "{} has a key for Secrets that secrets.toml lacks, and no Secret could be read without it: get the newer \
+             directory",
+            running.machine
+        );
         Ok(())
     }
 
@@ -75,14 +88,17 @@ impl Cluster<'_> {
     async fn unknown_configs(&self) -> Result<Vec<Config>> {
         let request = ApiRequest::new(Verb::Config);
         let replies = fan_out::send::<Config>(&self.target()?, &request, CONNECT_TIMEOUT).all().await;
-        let is_unknown = |running: &Config| {
-            let own = running.machine.parse().ok().and_then(|name| self.current.get(&name));
-            own.is_some_and(|own| is_unknown(own, running))
-        };
-        Ok(replies.into_iter().filter_map(|(_, reply)| reply.ok()).filter(is_unknown).collect())
+        let running = replies.into_iter().filter_map(|(_, reply)| reply.ok());
+        Ok(running.filter(|running| self.is_unknown(running)).collect())
     }
 
-    /// Notes who has made the newest configs, for the refusal that other operators may get.
+    fn is_unknown(&self, running: &Config) -> bool {
+        let own = running.machine.parse().ok().and_then(|name| self.current.get(&name));
+        own.is_some_and(|own| running.serial > own.header.serial)
+            || running.issued.parse().is_ok_and(|issued| self.history.contradicts(running.serial, issued))
+    }
+
+    /// Notes the author of the newest configs, for the refusal that other operators may get.
     pub(super) async fn record_author(&self, api: &Kubernetes) {
         let serial = self.current.values().map(|config| config.header.serial).max().unwrap_or_default();
         let patch = json!({ "metadata": { "annotations": { AUTHOR: format!("{serial} {}", self.around.operator) } } });
@@ -93,14 +109,14 @@ impl Cluster<'_> {
 
     async fn author(&self, serial: u64) -> Option<String> {
         let api = Kubernetes::find(&self.directory, self.around.site).ok()??;
-        let lease = timeout(AUTHOR_TIMEOUT, api.get_once(lock::PATH)).await.ok()?.ok()?;
-        let noted = lease["metadata"]["annotations"][AUTHOR].as_str()?;
+        let lease = timeout(AUTHOR_TIMEOUT, api.read_once::<Lease>(lock::PATH)).await.ok()?.ok()?;
+        let noted = lease.metadata.annotations.get(AUTHOR)?;
         noted.strip_prefix(&format!("{serial} ")).map(str::to_owned)
     }
 }
 
-/// Two copies of a directory give their next configs the same serial.
-fn is_unknown(own: &MachineConfig, running: &Config) -> bool {
-    let is_other = running.issued.parse().is_ok_and(|issued: Timestamp| issued != own.header.issued);
-    running.serial > own.header.serial || (running.serial == own.header.serial && is_other)
+pub(super) fn behind(serial: u64) -> String {
+    format!(
+        "runs config {serial} of another copy of the directory: get the newer directory, and repeat your edit there"
+    )
 }

@@ -13,11 +13,13 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use super::Cluster;
+use super::behind::behind;
 use crate::cluster::directory;
 use crate::kubernetes::Kubernetes;
 use crate::node::site::OutsideLab;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
-use crate::rollout::configure::{configure, has_already};
+use crate::rollout::configure::{RolledBack, configure, has_already};
+use crate::rollout::fleet::ask;
 use crate::rollout::plan::{Postponed, needed};
 use crate::rollout::{Failure, Fleet, Goal, Report};
 
@@ -86,6 +88,7 @@ impl Cluster<'_> {
         }
         let mut fleet = self.fleet(new)?;
         fleet.check_api().await;
+        self.lacks_api.set(fleet.api.is_none());
         let staying = self.current.values().filter(|config| !removed.contains(&config.header.machine));
         let serials: BTreeMap<String, u64> =
             staying.map(|config| (config.header.machine.to_string(), config.header.serial)).collect();
@@ -94,6 +97,8 @@ impl Cluster<'_> {
             let path = directory::config_path(&self.directory, &name);
             let envelope =
                 fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
+            let running = ask(&fleet.target, machine, Verb::Config).await.map_err(Failure::NoAnswer)?;
+            self.check_before_delivery(&running)?;
             let outcome = configure(&fleet.target, machine, envelope, &fleet.progress).await?;
             say(&machine.name, Ok(outcome));
             Ok::<_, Failure>(())
@@ -130,6 +135,7 @@ impl Cluster<'_> {
                 Some(serial) if Some(&serial) < serials.get(name) => {
                     fail(name, format!("keeps config {serial}, because the change has stopped"));
                 }
+                Some(serial) if Some(&serial) > serials.get(name) => fail(name, behind(serial)),
                 Some(serial) => say(name, Ok(has_already(serial))),
                 None if let Err(outside @ OutsideLab::Machine { .. }) = &fleet.target.find(name)?.address => {
                     say(name, Ok(format!("{outside}: it gets its config when a lab boots it")));
@@ -144,6 +150,11 @@ impl Cluster<'_> {
             }
         }
         outcome?;
+        if let Some((name, _)) = report.failed.iter().find(|(_, error)| error.is::<RolledBack>()) {
+            bail!(
+                "the new config does not work on {name}: correct cluster.toml, then run slipway cluster apply again"
+            );
+        }
         if failed > 0 {
             bail!(
                 "{failed} machines do not use their latest config: repair them, then run slipway cluster apply again"

@@ -9,11 +9,14 @@
 mod behind;
 mod ca;
 mod deliver;
+mod encrypt;
 mod members;
 mod objects;
+mod review;
 mod rotate;
+mod signer;
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
@@ -25,13 +28,15 @@ use progress::Progress;
 use trust::signing::SigningKey;
 
 use crate::cluster::create::{write_admin, write_inventory};
-use crate::cluster::differences::differences;
+use crate::cluster::history::History;
 use crate::cluster::node_api::Inventory;
-use crate::cluster::update::{Configs, new_configs, objections};
-use crate::cluster::{Plan, Secrets, admin, directory, keys, manifests};
+use crate::cluster::update::{Configs, new_configs};
+use crate::cluster::{Plan, Secrets, admin, directory, git, keys, manifests, passwords, text};
 use crate::node::{Site, Target};
 use crate::rollout::{Goal, Preview};
 
+pub use encrypt::Encryption;
+pub use review::Review;
 pub use rotate::Secret;
 
 /// What changes of a cluster need from the caller.
@@ -53,9 +58,12 @@ pub struct Cluster<'a> {
     around: Surroundings<'a>,
     directory: PathBuf,
     plan: Plan,
+    /// Of the plan.
+    text: String,
     secrets: Secrets,
     /// The latest configs, also of machines that are no longer in the plan.
     current: Configs,
+    history: History,
     key: SigningKey,
     /// Machines that leave lose their data.
     resets_removed: bool,
@@ -63,31 +71,40 @@ pub struct Cluster<'a> {
     overwrites: bool,
     /// The edited description has other `manifests`.
     changes_objects: bool,
+    /// The last rollout has waited for the Kubernetes API in vain.
+    lacks_api: Cell<bool>,
     /// Ends with this process.
     _lock: File,
 }
 
+/// The key that must have signed the present configs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Signer {
+    OwnKey,
+    /// Only for [`Cluster::renew`], which asks machines whether they trust the own key.
+    Any,
+}
+
 impl<'a> Cluster<'a> {
-    pub fn load(directory: &Path, key: Option<&Path>, around: Surroundings<'a>) -> Result<Self> {
-        Self::load_with(directory, key, around, directory::read_configs)
-    }
-
-    /// For [`Self::renew`] with a key that need not have signed the present configs.
-    pub fn load_for_new_key(directory: &Path, key: &Path, around: Surroundings<'a>) -> Result<Self> {
-        Self::load_with(directory, Some(key), around, |directory, _| directory::read_any_configs(directory))
-    }
-
-    fn load_with(
+    pub fn load(
         directory: &Path,
         key: Option<&Path>,
+        signer: Signer,
         around: Surroundings<'a>,
-        read_configs: fn(&Path, &SigningKey) -> Result<Configs>,
     ) -> Result<Self> {
         let lock = lock(directory)?;
-        let plan = directory::read_plan(directory, around.catalog)?;
+        let mut plan = directory::read_plan(directory, around.catalog)?;
+        let text = text::read(&directory.join(directory::PLAN))?;
         let secrets = directory::read_secrets(directory)?;
+        passwords::fill(&mut plan, &secrets.passwords)?;
+        git::unpack_if_stale(directory, around.catalog)?;
         let key = keys::load_signing_key(key)?;
-        let current = read_configs(directory, &key)?;
+        let current = match signer {
+            Signer::OwnKey => directory::read_configs(directory, &key)?,
+            Signer::Any => directory::read_any_configs(directory)?,
+        };
+        let mut history = History::read(&directory.join(directory::MACHINES))?;
+        current.values().for_each(|config| history.add(&config.header));
         if directory::is_outdated(directory) {
             let directory = directory.display();
             around.progress.note(&format!(
@@ -100,21 +117,21 @@ impl<'a> Cluster<'a> {
             "secrets.toml is older than the configs in {}, and lacks a key for Secrets: get the newer file",
             directory.join("machines").display()
         );
-        let objections = objections(&plan, &current);
-        if !objections.is_empty() {
-            bail!("the changes of cluster.toml cannot be applied:\n  {}", objections.join("\n  "));
-        }
+        review::refuse_impossible(&plan, &current)?;
         let directory = directory.to_owned();
         Ok(Self {
             around,
             directory,
             plan,
+            text,
             secrets,
             current,
+            history,
             key,
             resets_removed: false,
             overwrites: false,
             changes_objects: false,
+            lacks_api: Cell::new(false),
             _lock: lock,
         })
     }
@@ -145,6 +162,8 @@ impl<'a> Cluster<'a> {
     /// Renews all certificates and tokens that machines cannot renew by themselves.
     pub async fn renew(&mut self) -> Result<()> {
         self.refuse_pending_changes()?;
+        self.refuse_if_behind().await?;
+        self.check_signer().await?;
         let answering = self.answering().await?;
         self.secrets.renew_tokens(&self.plan, &answering).context("making new tokens")?;
         self.secrets.extend_cas(&self.plan, Timestamp::now()).context("extending the CAs")?;
@@ -174,33 +193,8 @@ impl<'a> Cluster<'a> {
         self.plan.machines.iter().any(|machine| machine.name == *name)
     }
 
-    /// The machines with each change, in the order of the plan.
-    pub fn changes(&self, configs: &[MachineConfig]) -> Result<BTreeMap<String, Vec<MachineName>>> {
-        let mut changes: BTreeMap<String, Vec<MachineName>> = BTreeMap::new();
-        for new in configs {
-            let name = &new.header.machine;
-            let differences = match self.current.get(name) {
-                Some(old) => differences(old, new).context("comparing configs")?,
-                None => vec![format!("new {} at {}", new.header.role, new.network.address)],
-            };
-            for difference in differences {
-                changes.entry(difference).or_default().push(name.clone());
-            }
-        }
-        for name in self.removed() {
-            let change = match self.resets_removed {
-                true => "removed: loses its data and shuts down, and its Node is deleted",
-                false => "removed: shuts down, and its Node is deleted",
-            };
-            changes.entry(change.to_owned()).or_default().push(name);
-        }
-        Ok(changes)
-    }
-
-    /// Whether the machines are all that were in the cluster before, and stay.
-    pub fn are_all(&self, machines: &[MachineName]) -> bool {
-        machines.len() > 1
-            && self.current.keys().filter(|name| self.is_planned(name)).all(|name| machines.contains(name))
+    pub fn review(&self, configs: &[MachineConfig]) -> Result<Review> {
+        Review::new(&self.plan, &self.current, configs, self.resets_removed)
     }
 
     /// Writes new configs and gives all machines their latest one.
@@ -225,6 +219,10 @@ impl<'a> Cluster<'a> {
         if self.current.values().any(is_outdated) {
             self.write_admin()?;
         }
+        if let Some(first) = configs.first() {
+            self.history.add(&first.header);
+            self.history.write(&self.directory.join(directory::MACHINES))?;
+        }
         let mut new = Vec::new();
         for config in configs {
             directory::write_config(&self.directory, &config, &self.key)?;
@@ -235,6 +233,7 @@ impl<'a> Cluster<'a> {
         }
         let leaving = removed.iter().filter_map(|name| self.current.get(name).cloned());
         write_inventory(&self.directory, &Inventory::of(&self.plan).with(leaving))?;
+        self.save_for_git()?;
         self.deliver(&removed, &new).await?;
         // A machine that was waiting to join may have done so until it was shut down.
         self.remove_members(&removed).await?;
@@ -243,7 +242,15 @@ impl<'a> Cluster<'a> {
             fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
             self.current.remove(&name);
         }
-        write_inventory(&self.directory, &Inventory::of(&self.plan))
+        write_inventory(&self.directory, &Inventory::of(&self.plan))?;
+        self.save_for_git()
+    }
+
+    fn save_for_git(&self) -> Result<()> {
+        if self.secrets.recipients.is_empty() {
+            return Ok(());
+        }
+        git::save(&self.directory, &self.secrets, &self.plan, &self.text)
     }
 
     fn write_admin(&self) -> Result<()> {

@@ -14,7 +14,7 @@ use crate::kubernetes::Kubernetes;
 
 /// The record of the agent `cluster`.
 const RECORD: &str = "/api/v1/namespaces/kube-system/configmaps/slipway-applied";
-/// For thousands of objects, or some whose webhooks do not answer.
+/// For thousands of objects, or for webhooks that do not answer.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// A definition or webhook may come from a pod of the same files. The agent tries twice more in this time.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -36,23 +36,31 @@ impl Cluster<'_> {
         if !self.changes_objects && planes().all(|config| manifests::of(config).is_none()) {
             return Ok(());
         }
-        let mut fleet = self.fleet(&[])?;
-        fleet.check_api().await;
-        let Some(api) = &fleet.api else { return Ok(()) };
+        let unchecked = |why: &str| self.around.progress.note(&format!("`manifests` are not checked: {why}"));
+        let fleet = self.fleet(&[])?;
+        let Some(api) = fleet.api.as_ref().filter(|_| !self.lacks_api.get()) else {
+            unchecked("the Kubernetes API does not answer. Control planes apply them when it does");
+            return Ok(());
+        };
         let serial = planes().map(|config| config.header.serial).max().unwrap_or_default();
         let names = planes().map(|config| config.header.machine.to_string()).collect();
-        // Control planes may use their config only after a reboot.
         if fleet.observe(Some(&names)).await?.iter().all(|machine| machine.config < Some(serial)) {
+            unchecked("control planes apply them after their reboot");
             return Ok(());
         }
         let task = self.around.progress.task("apply", "manifests", Amount::Unknown);
         let patience = if self.changes_objects { PATIENCE } else { Duration::ZERO };
         let started = Instant::now();
         loop {
-            match refusals(api, serial).await? {
+            let record = read(api).await?;
+            if record.as_ref().is_some_and(|record| record.owned.is_none()) {
+                unchecked("control planes before 0.3.0 report refused objects only in slipway status");
+                break;
+            }
+            match record.and_then(|record| record.refusals(serial)) {
                 Some(refused) if refused.is_empty() => break,
                 Some(refused) if started.elapsed() >= patience => bail!(
-                    "the API server refuses objects of `manifests`. Control planes try again every minute, and delete \
+                    "the API server refuses objects. Control planes try again every minute, and delete \
                      nothing until all objects are applied:\n  {}",
                     refused.replace('\n', "\n  ")
                 ),
@@ -69,17 +77,18 @@ impl Cluster<'_> {
     }
 }
 
-/// A refusal per line. None while control planes have not finished with this serial.
-async fn refusals(api: &Kubernetes, serial: u64) -> Result<Option<String>> {
-    let config_map = match api.get(RECORD).await {
-        Err(error) if error.has_status(StatusCode::NOT_FOUND) => return Ok(None),
-        outcome => outcome?,
-    };
-    let record = Record::deserialize(&config_map["data"]).context("reading the ConfigMap slipway-applied")?;
-    Ok(match record.owned {
-        None => Some(String::new()),
-        Some(_) => {
-            record.refused.filter(|_| record.serial.parse().is_ok_and(|applied: u64| applied >= serial))
+async fn read(api: &Kubernetes) -> Result<Option<Record>> {
+    match api.get(RECORD).await {
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) => Ok(None),
+        outcome => {
+            Record::deserialize(&outcome?["data"]).map(Some).context("reading the ConfigMap slipway-applied")
         }
-    })
+    }
+}
+
+impl Record {
+    /// A refusal per line. None while control planes have not finished with this serial.
+    fn refusals(self, serial: u64) -> Option<String> {
+        self.refused.filter(|_| self.serial.parse().is_ok_and(|applied: u64| applied >= serial))
+    }
 }

@@ -8,15 +8,14 @@ use machine_config::MachineName;
 use machine_config::encryption::EncryptionKeys;
 use node_api::Verb;
 use node_api::reply::{Accepted, Service};
-use tokio::time::{Instant, sleep};
 
 use super::Cluster;
 use crate::cluster::secrets::new_encryption_key;
 use crate::node::ApiRequest;
+use crate::wait;
 
 /// The API server looks for new keys once a minute. Writing all Secrets again takes longer in large clusters.
 const TIMEOUT: Duration = Duration::from_secs(900);
-const POLL: Duration = Duration::from_secs(2);
 
 /// Kubelets replace the tokens of pods after 24 hours at the latest, even if they last longer.
 const TOKEN_LIFETIME: SignedDuration = SignedDuration::from_hours(25);
@@ -142,17 +141,9 @@ impl Cluster<'_> {
 
 /// Repeats a check until it succeeds.
 pub(super) async fn wait_until(condition: &str, check: impl AsyncFn() -> Result<()>) -> Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match check().await {
-            Ok(()) => return Ok(()),
-            Err(error) if Instant::now() > deadline => {
-                let waited = TIMEOUT.as_secs();
-                return Err(error).with_context(|| {
-                    format!("timed out after {waited} s: {condition}; run the command again to continue")
-                });
-            }
-            Err(_) => sleep(POLL).await,
-        }
-    }
+    let waited = TIMEOUT.as_secs();
+    let outcome = wait::until(TIMEOUT, check).await;
+    outcome.with_context(|| {
+        format!("timed out after {waited} s: {condition}; run the command again to continue")
+    })
 }

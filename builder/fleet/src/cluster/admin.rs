@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use trust::pki::{Leaf, PkiError, Usage};
 
-use super::plan::Plan;
+use super::description::Plan;
 use super::secrets::{Secrets, valid_for_days};
 
 /// The group in administrators' certificates. The control plane binds it to `cluster-admin`; unlike

@@ -12,7 +12,7 @@ use trust::pki::IssuedCert;
 use super::admin::User;
 use super::node_api::{self, Inventory, NodeApi};
 use super::private_file::{self, Readers};
-use super::{Plan, Secrets, admin, directory, issue, keys};
+use super::{Plan, Secrets, admin, directory, issue, keys, passwords};
 
 /// The serial of a new cluster's configs. Later configs have higher ones.
 const FIRST_SERIAL: u64 = 1;
@@ -25,27 +25,44 @@ pub fn create(
     key: Option<&Path>,
     now: Timestamp,
 ) -> Result<Vec<PathBuf>> {
+    let secrets = Secrets::generate(plan, now).context("generating the cluster's secrets")?;
+    create_with(&secrets, plan, text, directory, key, now)
+}
+
+pub fn create_with(
+    secrets: &Secrets,
+    plan: &Plan,
+    text: &str,
+    directory: &Path,
+    key: Option<&Path>,
+    now: Timestamp,
+) -> Result<Vec<PathBuf>> {
+    // Refuses placeholders in a copied description.
+    passwords::fill(&mut plan.clone(), &secrets.passwords)?;
     if let Some(hint) = plan.even_members() {
         bail!(hint);
     }
     check_empty(directory)?;
     let signing_key = keys::load_signing_key(key)?;
-    let secrets = Secrets::generate(plan, now).context("generating the cluster's secrets")?;
-    let configs = issue::configs(plan, &secrets, FIRST_SERIAL, now).context("making the machine configs")?;
+    let configs = issue::configs(plan, secrets, FIRST_SERIAL, now).context("making the machine configs")?;
     let write = |config| directory::write_config(directory, config, &signing_key);
     let paths = configs.iter().map(write).collect::<Result<_>>()?;
-    write_admin(directory, plan, &secrets, now)?;
-    directory::write_plan(directory, text)?;
-    for file in &plan.manifests {
-        private_file::write(&directory.join(&file.path), file.text.as_bytes(), Readers::Owner)?;
-    }
-    for (path, text) in &plan.files.texts {
-        private_file::write(&directory.join(path), text.as_bytes(), Readers::Owner)?;
-    }
+    write_admin(directory, plan, secrets, now)?;
+    write_description(directory, plan, text)?;
     // Clusters are often created in a git checkout.
     private_file::write(&directory.join(".gitignore"), b"*\n", Readers::Everybody)?;
-    directory::write_secrets(directory, &secrets)?;
+    directory::write_secrets(directory, secrets)?;
     Ok(paths)
+}
+
+/// Writes a description with the files that it names.
+pub(super) fn write_description(directory: &Path, plan: &Plan, text: &str) -> Result<()> {
+    directory::write_plan(directory, text)?;
+    let manifests = plan.manifests.iter().map(|file| (&file.path, &file.text));
+    let mut files = manifests.chain(plan.files.texts.iter().map(|(path, text)| (path, text)));
+    files.try_for_each(|(path, text)| {
+        private_file::write(&directory.join(path), text.as_bytes(), Readers::Owner)
+    })
 }
 
 /// Writes new credentials of the administrator, for Kubernetes and for the node API.
@@ -116,7 +133,7 @@ mod tests {
         let key = directory.path().join("config.key");
         fs::write(&key, trust::signing::new_keys(None).unwrap().secret).unwrap();
         let text = crate::cluster::examples::DEMO;
-        let plan = crate::cluster::plan::demo();
+        let plan = crate::cluster::description::demo();
         let create =
             |name: &str| create(&plan, text, &directory.path().join(name), Some(&key), Timestamp::now());
 

@@ -23,7 +23,7 @@ const NAMES: [(&str, &str); 12] = [
     ("role.etcd.snapshot-every", "etcd.snapshot-every"),
     ("role.etcd.snapshot-store", "etcd.snapshot-store"),
 ];
-/// Sections whose values are shown. Others have keys, or credentials in URLs.
+/// Sections with values that may be shown. Others have keys, or credentials in URLs.
 const PUBLIC: [&str; 10] = [
     "network",
     "system",

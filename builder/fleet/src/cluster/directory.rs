@@ -12,12 +12,14 @@ use trust::envelope::{self, PublicKey};
 use trust::signing::SigningKey;
 
 use super::private_file::{self, Readers};
-use super::{Plan, Secrets, files, format0, text};
+use super::{Plan, Secrets, age_file, files, format0, text};
 
 pub use super::format0::BACKUP;
 
-const PLAN: &str = "cluster.toml";
+pub const PLAN: &str = "cluster.toml";
+pub const MACHINES: &str = "machines";
 const SECRETS: &str = "secrets.toml";
+pub(super) const ENCRYPTED_SECRETS: &str = "secrets.toml.age";
 
 pub fn read_plan(directory: &Path, catalog: &Catalog) -> Result<Plan> {
     let path = directory.join(PLAN);
@@ -33,7 +35,8 @@ pub fn write_plan(directory: &Path, text: &str) -> Result<()> {
 }
 
 pub fn read_secrets(directory: &Path) -> Result<Secrets> {
-    let path = directory.join(SECRETS);
+    let is_encrypted = directory.join(ENCRYPTED_SECRETS).exists();
+    let path = directory.join(if is_encrypted { ENCRYPTED_SECRETS } else { SECRETS });
     let reading = || format!("reading {}", path.display());
     ensure!(
         path.exists(),
@@ -41,10 +44,10 @@ pub fn read_secrets(directory: &Path) -> Result<Secrets> {
          copy it from a backup or from another operator",
         path.display()
     );
-    let text = fs::read_to_string(&path).with_context(reading)?;
+    let bytes = if is_encrypted { age_file::read(&path)? } else { fs::read(&path).with_context(reading)? };
     // The whole error would quote the file.
     let message = |error: toml::de::Error| explain(anyhow!("{}", error.message()));
-    let mut secrets = toml::from_str(&text).map_err(message).with_context(reading)?;
+    let mut secrets = toml::from_slice(&bytes).map_err(message).with_context(reading)?;
     format0::convert_secrets(&mut secrets);
     secrets.try_into().map_err(message).with_context(reading)
 }
@@ -70,11 +73,21 @@ pub fn write_secrets(directory: &Path, secrets: &Secrets) -> Result<()> {
         format0::back_up(directory)?;
     }
     let text = toml::to_string(secrets).context("encoding the cluster's secrets")?;
-    private_file::write(&directory.join(SECRETS), text.as_bytes(), Readers::Owner)
+    match secrets.recipients.is_empty() {
+        true => private_file::write(&directory.join(SECRETS), text.as_bytes(), Readers::Owner),
+        false => age_file::update(&directory.join(ENCRYPTED_SECRETS), text.as_bytes(), &secrets.recipients),
+    }
+}
+
+/// Removes `secrets.toml` after it has read the same secrets from the encrypted file.
+pub(super) fn remove_plain_secrets(directory: &Path, secrets: &Secrets) -> Result<()> {
+    ensure!(read_secrets(directory)? == *secrets, "the encrypted secrets differ from the plain ones");
+    let path = directory.join(SECRETS);
+    fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))
 }
 
 pub fn config_path(directory: &Path, machine: &MachineName) -> PathBuf {
-    directory.join("machines").join(format!("{machine}.slipway"))
+    directory.join(MACHINES).join(format!("{machine}.slipway"))
 }
 
 /// Signs a config and writes it into the directory.
@@ -100,13 +113,13 @@ pub fn read_configs(directory: &Path, key: &SigningKey) -> Result<BTreeMap<Machi
     read_signed_by(directory, Some(&public))
 }
 
-/// Like [`read_configs`], whoever has signed them.
+/// Like [`read_configs`], but accepts every signer.
 pub fn read_any_configs(directory: &Path) -> Result<BTreeMap<MachineName, MachineConfig>> {
     read_signed_by(directory, None)
 }
 
 fn read_signed_by(directory: &Path, key: Option<&PublicKey>) -> Result<BTreeMap<MachineName, MachineConfig>> {
-    let machines = directory.join("machines");
+    let machines = directory.join(MACHINES);
     ensure!(
         machines.exists(),
         "{} does not exist. Each change needs the configs in it: copy it from a backup or from another operator",

@@ -14,7 +14,7 @@ mod tests {
     use jiff::Timestamp;
     use machine_config::MachineConfig;
 
-    use crate::cluster::plan::parse_shipped;
+    use crate::cluster::description::parse_shipped;
     use crate::cluster::{Secrets, files, issue};
 
     #[test]

@@ -8,9 +8,9 @@ use machine_config::pem::Certificate;
 use machine_config::programs::{AUDIT_POLICY, POD_SECURITY};
 use serde_json::{Value, json};
 
+use super::description::{Plan, is_whole};
 use super::known_settings::Known;
 use super::manifests::{self, ManifestFile};
-use super::plan::{Plan, is_whole};
 use super::text;
 
 /// Of the files of `[files]` together, which are in the configs of machines.
@@ -137,7 +137,7 @@ fn coredns(name: &Path, text: &str, plan: &mut Plan) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::plan::demo;
+    use crate::cluster::description::demo;
 
     #[test]
     fn files_that_would_stop_the_api_server_are_refused() {

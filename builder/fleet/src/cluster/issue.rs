@@ -9,9 +9,9 @@ use machine_config::programs::Programs;
 use machine_config::registry::Registries;
 use machine_config::{MachineName, Part};
 
+use super::description::{Plan, PlannedMachine};
 use super::manifests::{self, ManifestsError};
 use super::node_api::{NodeApi, NodeApiError};
-use super::plan::{Plan, PlannedMachine};
 use super::secrets::Secrets;
 
 /// Running machines with a slow clock accept a new config, too.
@@ -19,7 +19,7 @@ const BACKDATE: SignedDuration = SignedDuration::from_mins(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    #[error("calculating the expiry date: {0}")]
+    #[error("calculating the expiry date")]
     Expiry(#[source] jiff::Error),
     #[error(transparent)]
     NodeApi(#[from] NodeApiError),

@@ -28,7 +28,7 @@ const WITH_DATA: [&str; 4] =
 
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestsError {
-    #[error("encoding the objects of `manifests`: {0}")]
+    #[error("encoding the objects of `manifests`")]
     Encode(#[from] std::io::Error),
     #[error(
         "the files of `manifests` have {} KiB when they are compressed, {} KiB at most: use kubectl apply for large ones",
@@ -175,7 +175,7 @@ mod tests {
         let key = directory.path().join("config.key");
         fs::write(&key, trust::signing::new_keys(None).unwrap().secret).unwrap();
         let text = format!("manifests = [\"apps/a.yaml\"]\n{}", crate::cluster::examples::DEMO);
-        let mut plan = crate::cluster::plan::parse_shipped(&text).unwrap();
+        let mut plan = crate::cluster::description::parse_shipped(&text).unwrap();
         plan.manifests = files(OBJECT).unwrap();
         let cluster = directory.path().join("cluster");
         let now = jiff::Timestamp::now();

@@ -11,7 +11,7 @@ use node_api::Role;
 use serde::{Deserialize, Serialize};
 use trust::pki::{Authority, IssuedCert, Leaf, PkiError, Usage};
 
-use super::plan::{Plan, PlannedMachine};
+use super::description::{Plan, PlannedMachine};
 use super::secrets::{Secrets, valid_for_days};
 
 /// The directory of the client files, below the cluster's. Each identity has a `NAME.crt` and a `NAME.key`.
@@ -122,12 +122,12 @@ mod tests {
     use trust::pki::CertInfo;
 
     use super::*;
-    use crate::cluster::plan;
+    use crate::cluster::description;
 
     #[test]
     fn client_certificates_have_a_role_and_cannot_serve() {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
-        let plan = plan::demo();
+        let plan = description::demo();
         let secrets = Secrets::generate(&plan, now).unwrap();
         for role in Role::ALL {
             let issued = NodeApi::load(&secrets).unwrap().client("ann", role, 7, now).unwrap();
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn an_inventory_survives_a_round_trip() {
-        let inventory = Inventory::of(&plan::demo());
+        let inventory = Inventory::of(&description::demo());
         let text = toml::to_string(&inventory).unwrap();
         assert_eq!(toml::from_str::<Inventory>(&text).unwrap(), inventory);
     }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use trust::pki::{self, PkiError, Validity};
 
 use super::ca::{Ca, Step};
-use super::plan::Plan;
+use super::description::Plan;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -49,11 +49,17 @@ pub struct Secrets {
     pub node_api_ca: Ca,
     /// A token for each machine that runs a kubelet.
     pub node_tokens: BTreeMap<MachineName, BootstrapToken>,
+    /// The age keys to which the directory is encrypted. Here, an edit in git cannot add one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub recipients: BTreeMap<String, String>,
+    /// Passwords that have moved out of the description.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub passwords: BTreeMap<String, Secret>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum SecretsError {
-    #[error("generating random bytes: {0}")]
+    #[error("generating random bytes")]
     Random(#[from] getrandom::Error),
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -82,6 +88,8 @@ impl Secrets {
             etcd_client_ca: Ca::generate("etcd-client", validity)?,
             node_api_ca: Ca::generate("node-api", validity)?,
             node_tokens: BTreeMap::new(),
+            recipients: BTreeMap::new(),
+            passwords: BTreeMap::new(),
         };
         secrets.complete(plan)?;
         Ok(secrets)
@@ -187,12 +195,12 @@ mod tests {
     use trust::pki::{CertInfo, Leaf, Usage};
 
     use super::*;
-    use crate::cluster::plan;
+    use crate::cluster::description;
 
     #[test]
     fn an_old_ca_is_extended_and_its_certificates_stay_valid() {
         let now: Timestamp = "2026-12-01T00:00:00Z".parse().unwrap();
-        let plan = plan::demo();
+        let plan = description::demo();
         let mut secrets = Secrets::generate(&plan, now).unwrap();
         let ca = secrets.kubernetes_ca.clone();
         let leaf = Leaf {
@@ -216,7 +224,7 @@ mod tests {
     #[test]
     fn both_service_account_keys_are_trusted_until_the_old_one_is_dropped() {
         let now = Timestamp::now();
-        let mut secrets = Secrets::generate(&plan::demo(), now).unwrap();
+        let mut secrets = Secrets::generate(&description::demo(), now).unwrap();
         let old = secrets.clone();
         secrets.add_service_account_key().unwrap();
         assert_eq!(secrets.service_account_key, old.service_account_key);
@@ -234,7 +242,7 @@ mod tests {
 
     #[test]
     fn machines_that_are_off_keep_their_tokens() {
-        let plan = plan::demo();
+        let plan = description::demo();
         let mut secrets = Secrets::generate(&plan, Timestamp::now()).unwrap();
         let before = secrets.node_tokens.clone();
         let w1: MachineName = "w1".parse().unwrap();

@@ -116,8 +116,8 @@ pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::description;
     use crate::cluster::differences::differences;
-    use crate::cluster::plan;
 
     const DEMO: &str = crate::cluster::examples::DEMO;
     const SECOND_WORKER: &str = "\n[[machine]]\nname = \"w2\"\nrole = \"worker\"\naddress = \"10.77.0.14\"\n";
@@ -132,7 +132,7 @@ mod tests {
     }
 
     fn made() -> Made {
-        let plan = plan::demo();
+        let plan = description::demo();
         let secrets = Secrets::generate(&plan, now()).unwrap();
         let configs = issue::configs(&plan, &secrets, 1, now()).unwrap();
         let configs = configs.into_iter().map(|config| (config.header.machine.clone(), config)).collect();
@@ -141,14 +141,14 @@ mod tests {
 
     impl Made {
         fn update(&mut self, text: &str, renew: bool) -> Vec<MachineConfig> {
-            let plan = plan::parse_shipped(text).unwrap();
+            let plan = description::parse_shipped(text).unwrap();
             self.secrets.complete(&plan).unwrap();
             new_configs(&plan, &self.secrets, &self.configs, renew, now()).unwrap()
         }
 
         fn objections(&self, from: &str, to: &str) -> Vec<String> {
             assert!(DEMO.contains(from));
-            objections(&plan::parse_shipped(&DEMO.replacen(from, to, 1)).unwrap(), &self.configs)
+            objections(&description::parse_shipped(&DEMO.replacen(from, to, 1)).unwrap(), &self.configs)
         }
     }
 
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn new_cas_change_only_machines_that_a_step_concerns() {
         let mut made = made();
-        made.secrets.replace_cas(&plan::demo(), now()).unwrap();
+        made.secrets.replace_cas(&description::demo(), now()).unwrap();
         let mut changed = Vec::new();
         while made.secrets.ca_step().is_some() {
             let configs = made.update(DEMO, false);
@@ -255,7 +255,7 @@ mod tests {
             config.cluster.pod_subnet = "10.244.0.1/16".parse().unwrap();
             config.cluster.service_subnet = "10.96.0.1/16".parse().unwrap();
         }
-        assert_eq!(objections(&plan::demo(), &made.configs), [""; 0]);
+        assert_eq!(objections(&description::demo(), &made.configs), [""; 0]);
         assert!(!made.objections("gateway =", "pods = \"10.245.0.1/16\"\ngateway =").is_empty());
     }
 
@@ -265,11 +265,11 @@ mod tests {
         let members = "[[machine]]\nname = \"etcd2\"\nrole = \"etcd\"\naddress = \"10.77.0.21\"\n\
                        [[machine]]\nname = \"cp2\"\nrole = \"stacked\"\naddress = \"10.77.0.22\"\n";
         let more = format!("{DEMO}\n{members}");
-        assert_eq!(objections(&plan::parse_shipped(&more).unwrap(), &made.configs), [""; 0]);
+        assert_eq!(objections(&description::parse_shipped(&more).unwrap(), &made.configs), [""; 0]);
         for config in made.update(&more, false) {
             made.configs.insert(config.header.machine.clone(), config);
         }
-        assert_eq!(objections(&plan::demo(), &made.configs), [""; 0]);
+        assert_eq!(objections(&description::demo(), &made.configs), [""; 0]);
 
         for config in made.update(DEMO, false) {
             made.configs.insert(config.header.machine.clone(), config);

@@ -22,7 +22,7 @@ use trust::pki::{Authority, IssuedCert, Leaf, Usage, Validity};
 
 use super::Kubernetes;
 use crate::cluster::admin::{self, User};
-use crate::cluster::{Secrets, plan};
+use crate::cluster::{Secrets, description};
 use crate::node::Site;
 use crate::node::site::LabPorts;
 
@@ -78,7 +78,7 @@ impl Reply {
 
 /// Starts an API server in the test's runtime, and returns a client.
 pub fn api(reply: impl FnMut(&Request) -> Reply + Send + 'static) -> Kubernetes {
-    let (plan, now) = (plan::demo(), Timestamp::now());
+    let (plan, now) = (description::demo(), Timestamp::now());
     let secrets = Secrets::generate(&plan, now).unwrap();
     let kubeconfig = admin::kubeconfig(&plan, &secrets, &User::admin(), 1, now).unwrap();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();

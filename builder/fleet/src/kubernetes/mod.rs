@@ -3,7 +3,7 @@
 #[cfg(test)]
 pub mod fake;
 pub mod kubeconfig;
-pub mod node;
+pub mod objects;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,11 +18,13 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use self::objects::{List, Node, Object};
 use crate::cluster::admin::KUBECONFIG;
 use crate::node::site::OutsideLab;
 use crate::node::{Lines, Site, target};
@@ -72,16 +74,16 @@ impl std::fmt::Debug for Kubernetes {
 impl Kubernetes {
     /// Reads the kubeconfig in the directory of a cluster that runs at `site`.
     pub fn load(cluster: &Path, site: &Site) -> Result<Self> {
-        Ok(Self::read(&cluster.join(KUBECONFIG))?.at(site)?)
+        Ok(Self::from_file(&cluster.join(KUBECONFIG))?.at(site)?)
     }
 
     /// Like [`Self::load`], but without a kubeconfig, or in a lab without the API, there is no client.
     pub fn find(cluster: &Path, site: &Site) -> Result<Option<Self>> {
         let path = cluster.join(KUBECONFIG);
-        Ok(if path.exists() { Self::read(&path)?.at(site).ok() } else { None })
+        Ok(if path.exists() { Self::from_file(&path)?.at(site).ok() } else { None })
     }
 
-    fn read(path: &Path) -> Result<Self> {
+    fn from_file(path: &Path) -> Result<Self> {
         let reading = || format!("reading {} (slipway cluster renew writes a new one)", path.display());
         Self::parse(&std::fs::read_to_string(path).with_context(reading)?).with_context(reading)
     }
@@ -104,6 +106,33 @@ impl Kubernetes {
 
     pub async fn get(&self, path: &str) -> Result<Value, KubernetesError> {
         self.request(Method::GET, path, None).await
+    }
+
+    pub async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        serde_json::from_value(self.get(path).await?)
+            .with_context(|| format!("reading the reply to GET {path}"))
+    }
+
+    /// Like [`Self::read`], but an error is final.
+    pub async fn read_once<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        serde_json::from_value(self.get_once(path).await?)
+            .with_context(|| format!("reading the reply to GET {path}"))
+    }
+
+    pub async fn nodes(&self) -> Result<Vec<Node>> {
+        Ok(self.read::<List<Node>>("/api/v1/nodes").await?.items)
+    }
+
+    /// Reads all objects of a collection, and returns their number.
+    pub async fn count(&self, collection: &str) -> Result<usize> {
+        let (mut count, mut page) = (0, String::new());
+        loop {
+            let list: List<Object> = self.read(&format!("{collection}?limit=50&continue={page}")).await?;
+            (count, page) = (count + list.items.len(), list.metadata.next_page);
+            if page.is_empty() {
+                return Ok(count);
+            }
+        }
     }
 
     /// Like [`Self::get`], but an error is final.

@@ -2,14 +2,13 @@
 
 use std::time::Instant;
 
-use serde_json::Value;
-
+use crate::kubernetes::objects::Lease;
 use crate::rollout::lock;
 
 /// The lock as it was read last.
 #[derive(Debug, Default)]
 pub struct Change {
-    lease: Value,
+    lease: Lease,
     /// When the lock was renewed, by this host's clock.
     renewed: Option<Instant>,
 }
@@ -23,15 +22,15 @@ pub struct Current {
 }
 
 impl Change {
-    pub fn update(&mut self, lease: Value, now: Instant) {
-        if lease["spec"] != self.lease["spec"] {
+    pub fn update(&mut self, lease: Lease, now: Instant) {
+        if lease.spec != self.lease.spec {
             self.renewed = Some(now);
         }
         self.lease = lease;
     }
 
     pub fn current(&self, now: Instant) -> Option<Current> {
-        let operator = self.lease["spec"]["holderIdentity"].as_str().map(str::to_owned);
+        let operator = self.lease.spec.holder_identity.clone();
         let machines = lock::machines(&self.lease);
         let is_renewed = self.renewed.is_some_and(|at| now.duration_since(at) < lock::LIFETIME);
         let is_interrupted = operator.is_none() || !is_renewed;
@@ -50,10 +49,10 @@ mod tests {
     #[test]
     fn a_lock_that_nobody_renews_is_an_interrupted_change() {
         let lease = |holder: Option<&str>, machines: &str, renewed: &str| {
-            json!({
+            crate::kubernetes::objects::of(&json!({
                 "metadata": { "annotations": { "slipway-machines": machines } },
                 "spec": { "holderIdentity": holder, "renewTime": renewed },
-            })
+            }))
         };
         let (mut change, begin) = (Change::default(), Instant::now());
         let at = |seconds| begin + Duration::from_secs(seconds);

@@ -24,6 +24,10 @@ impl Series {
     pub fn last(&self) -> Option<f64> {
         self.0.back().copied().flatten().map(f64::from)
     }
+
+    pub fn last_known(&self) -> Option<f64> {
+        self.0.iter().rev().find_map(|value| value.map(f64::from))
+    }
 }
 
 impl Serialize for Series {
@@ -47,6 +51,6 @@ mod tests {
         let values = values.as_array().unwrap();
         assert_eq!(SAMPLE_INTERVAL * u32::try_from(values.len()).unwrap(), Duration::from_secs(15 * 60));
         assert_eq!((&values[SAMPLES - 2], &values[SAMPLES - 1]), (&333.0.into(), &serde_json::Value::Null));
-        assert_eq!(series.last(), None);
+        assert_eq!((series.last(), series.last_known()), (None, Some(333.0)));
     }
 }

@@ -5,13 +5,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use hyper::StatusCode;
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::Shared;
-use super::objects::KINDS;
+use super::objects::{self, KINDS, Key};
 use super::state::KubernetesState;
+use crate::kubernetes::objects::Object;
 use crate::kubernetes::{Kubernetes, KubernetesError};
 use crate::rollout::lock;
 
@@ -20,6 +22,13 @@ const LOCK_INTERVAL: Duration = Duration::from_secs(2);
 /// An API server's metrics have several megabytes.
 const METRICS_INTERVAL: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+#[derive(Deserialize)]
+struct Event {
+    #[serde(rename = "type")]
+    change: String,
+    object: Value,
+}
 
 pub fn watch(api: &Kubernetes, state: &Shared, tasks: &mut JoinSet<()>) {
     for (kind, path) in KINDS {
@@ -56,13 +65,13 @@ async fn follow_kind(api: &Kubernetes, state: &Shared, kind: &'static str, path:
         let mut events = api.watch(&watch).await?;
         // None once all objects have been read.
         let mut present = version.is_none().then(BTreeSet::new);
-        while let Some(event) = events.next::<Value>().await? {
-            let (change, object) = (event["type"].as_str().unwrap_or_default(), &event["object"]);
-            match change {
+        while let Some(Event { change, object }) = events.next().await? {
+            let Object { metadata } = Object::deserialize(&object)?;
+            match change.as_str() {
                 // For example, the version is too old.
                 "ERROR" => bail!("{}", object["message"].as_str().unwrap_or("the watch has failed")),
                 "BOOKMARK" => {
-                    let is_end = !object["metadata"]["annotations"]["k8s.io/initial-events-end"].is_null();
+                    let is_end = metadata.annotations.contains_key("k8s.io/initial-events-end");
                     if is_end && let Some(present) = present.take() {
                         update(state, |known| {
                             known.objects.retain(kind, &present);
@@ -70,13 +79,15 @@ async fn follow_kind(api: &Kubernetes, state: &Shared, kind: &'static str, path:
                         });
                     }
                 }
-                _ => update(state, |known| {
-                    let key = known.objects.apply(kind, object, change == "DELETED");
+                _ => {
+                    let key = Key { namespace: metadata.namespace, kind, name: metadata.name };
+                    let parsed = (change != "DELETED").then(|| objects::parse(kind, &object)).transpose()?;
                     present.iter_mut().for_each(|present| present.extend([key.clone()]));
-                }),
+                    update(state, |known| known.objects.set(key, parsed));
+                }
             }
             if present.is_none() {
-                version = object["metadata"]["resourceVersion"].as_str().map(str::to_owned);
+                version = metadata.resource_version;
             }
         }
     }
@@ -87,7 +98,10 @@ async fn follow_lock(api: Kubernetes, state: Shared) {
         let outcome = api.get_once(lock::PATH).await;
         update(&state, |known| match outcome {
             Ok(lease) => {
-                known.change.update(lease, Instant::now());
+                match serde_json::from_value(lease) {
+                    Ok(lease) => known.change.update(lease, Instant::now()),
+                    Err(error) => drop(known.unreadable.insert("Lease", error.to_string())),
+                }
                 known.answers();
             }
             // There was no change yet.

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use node_api::reply::Alarm;
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::pods::{self, Pod};
-use crate::kubernetes::node;
+use crate::kubernetes::objects as api;
 
 /// Kinds and the paths of their lists.
 pub const KINDS: [(&str, &str); 7] = [
@@ -59,16 +60,12 @@ pub struct Workload {
 pub struct Objects(BTreeMap<Key, Object>);
 
 impl Objects {
-    /// Applies an event of a watch, and returns the object's key.
-    pub fn apply(&mut self, kind: &'static str, object: &Value, is_deleted: bool) -> Key {
-        let text = |name: &str| object["metadata"][name].as_str().unwrap_or_default().to_owned();
-        let key = Key { namespace: text("namespace"), kind, name: text("name") };
-        if is_deleted {
-            self.0.remove(&key);
-        } else {
-            self.0.insert(key.clone(), parse(kind, object));
-        }
-        key
+    /// Applies an event of a watch. A deleted object is `None`.
+    pub fn set(&mut self, key: Key, object: Option<Object>) {
+        match object {
+            Some(object) => self.0.insert(key, object),
+            None => self.0.remove(&key),
+        };
     }
 
     /// Removes the objects of a kind that are not in `present`.
@@ -88,46 +85,53 @@ impl Objects {
     }
 }
 
-fn parse(kind: &str, object: &Value) -> Object {
-    match kind {
-        "Node" => Object::Node(Node {
-            alarms: node::alarms(object),
-            is_ready: node::is_ready(object),
-            is_cordoned: object["spec"]["unschedulable"] == true,
-            kubelet: object["status"]["nodeInfo"]["kubeletVersion"].as_str().unwrap_or_default().to_owned(),
-        }),
-        "Namespace" => Object::Namespace { is_terminating: object["status"]["phase"] == "Terminating" },
-        "Pod" => Object::Pod(pods::parse(object)),
-        kind => Object::Workload(workload(kind, object)),
-    }
+pub fn parse(kind: &str, object: &Value) -> serde_json::Result<Object> {
+    Ok(match kind {
+        "Node" => {
+            let node = api::Node::deserialize(object)?;
+            let (alarms, is_ready, is_cordoned) = (node.alarms(), node.is_ready(), node.spec.unschedulable);
+            Object::Node(Node {
+                alarms,
+                is_ready,
+                is_cordoned,
+                kubelet: node.status.node_info.kubelet_version,
+            })
+        }
+        "Namespace" => Object::Namespace {
+            is_terminating: api::Object::deserialize(object)?.metadata.deletion_timestamp.is_some(),
+        },
+        "Pod" => Object::Pod(pods::summarise(&api::Pod::deserialize(object)?)),
+        kind => Object::Workload(workload(kind, &api::Workload::deserialize(object)?)),
+    })
 }
 
-fn workload(kind: &str, object: &Value) -> Workload {
-    let status = &object["status"];
-    let count = |name: &str| status[name].as_u64().unwrap_or(0);
-    let replicas = || object["spec"]["replicas"].as_u64().unwrap_or(1);
+fn workload(kind: &str, api::Workload { metadata, spec, status }: &api::Workload) -> Workload {
     let condition = |name: &str, value: &str| {
-        let conditions = status["conditions"].as_array()?;
-        let found = conditions.iter().find(|found| found["type"] == name && found["status"] == value)?;
-        found["message"].as_str().map(str::to_owned)
+        status.conditions.iter().find(|found| found.kind == name && found.status == value)?.message.clone()
     };
     let (wanted, ready, problem) = match kind {
-        "DaemonSet" => (count("desiredNumberScheduled"), count("numberReady"), None),
+        "DaemonSet" => (status.desired_number_scheduled, status.number_ready, None),
         "Job" => {
             let failure = condition("Failed", "True");
-            let wanted = count("active") + count("succeeded") + u64::from(failure.is_some());
-            (wanted, count("ready") + count("succeeded"), failure)
+            let wanted = status.active + status.succeeded + u64::from(failure.is_some());
+            (wanted, status.ready + status.succeeded, failure)
         }
         _ => {
             let failure = condition("ReplicaFailure", "True").or_else(|| condition("Progressing", "False"));
-            (replicas(), count("readyReplicas"), failure)
+            (spec.replicas.unwrap_or(1), status.ready_replicas, failure)
         }
     };
-    Workload { wanted, ready, problem, created: created(object) }
+    Workload { wanted, ready, problem, created: metadata.creation_timestamp }
 }
 
-pub fn created(object: &Value) -> Option<Timestamp> {
-    object["metadata"]["creationTimestamp"].as_str()?.parse().ok()
+#[cfg(test)]
+impl Objects {
+    pub fn apply(&mut self, kind: &'static str, object: &Value, is_deleted: bool) -> Key {
+        let api::Object { metadata } = api::of(object);
+        let key = Key { namespace: metadata.namespace, kind, name: metadata.name };
+        self.set(key.clone(), (!is_deleted).then(|| parse(kind, object).unwrap()));
+        key
+    }
 }
 
 #[cfg(test)]
@@ -139,7 +143,7 @@ mod tests {
     #[test]
     fn workloads_count_their_pods() {
         let of = |kind, object: Value| {
-            let Workload { wanted, ready, problem, .. } = workload(kind, &object);
+            let Workload { wanted, ready, problem, .. } = workload(kind, &api::of(&object));
             (wanted, ready, problem.unwrap_or_default())
         };
         let failure = json!([{ "type": "ReplicaFailure", "status": "True", "message": "exceeded quota" }]);

@@ -1,9 +1,8 @@
 //! Why a pod does not run.
 
 use jiff::Timestamp;
-use serde_json::Value;
 
-use super::objects::created;
+use crate::kubernetes::objects::{self as api, ContainerState, ContainerStatus, Metadata, StateDetails};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pod {
@@ -24,87 +23,78 @@ pub enum Phase {
     Failing(String),
 }
 
-pub fn parse(pod: &Value) -> Pod {
-    let node = pod["spec"]["nodeName"].as_str().map(str::to_owned);
-    Pod { owner: owner(pod), node, phase: phase(pod), created: created(pod) }
+pub fn summarise(pod: &api::Pod) -> Pod {
+    let (node, created) = (pod.spec.node_name.clone(), pod.metadata.creation_timestamp);
+    Pod { owner: owner(&pod.metadata), node, phase: phase(pod), created }
 }
 
-fn owner(pod: &Value) -> Option<(String, String)> {
-    let owners = pod["metadata"]["ownerReferences"].as_array()?;
-    let owner = owners.iter().find(|owner| owner["controller"] == true)?;
-    let (kind, name) = (owner["kind"].as_str()?, owner["name"].as_str()?);
+fn owner(pod: &Metadata) -> Option<(String, String)> {
+    let api::Owner { kind, name, .. } = pod.owner_references.iter().find(|owner| owner.controller)?;
     // A ReplicaSet of a Deployment has the Deployment's name and a hash.
-    let hash = pod["metadata"]["labels"]["pod-template-hash"].as_str();
+    let hash = pod.labels.get("pod-template-hash");
     let deployment = hash.and_then(|hash| name.strip_suffix(hash)?.strip_suffix('-'));
-    match (kind, deployment) {
+    match (kind.as_str(), deployment) {
         ("Node", _) => None,
         ("ReplicaSet", Some(deployment)) => Some(("Deployment".to_owned(), deployment.to_owned())),
-        _ => Some((kind.to_owned(), name.to_owned())),
+        _ => Some((kind.clone(), name.clone())),
     }
 }
 
-fn phase(pod: &Value) -> Phase {
-    let status = &pod["status"];
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let condition = |name: &str| {
-        let mut conditions = status["conditions"].as_array().into_iter().flatten();
-        conditions.find(|found| found["type"] == name && found["status"] != "True")
+fn phase(api::Pod { metadata, status, .. }: &api::Pod) -> Phase {
+    let unmet = |name: &str| {
+        let found = status.conditions.iter().find(|found| found.kind == name && found.status != "True")?;
+        Some(found.message.as_deref().unwrap_or_default())
     };
-    if !pod["metadata"]["deletionTimestamp"].is_null() {
+    if metadata.deletion_timestamp.is_some() {
         return Phase::Terminating;
     }
-    match status["phase"].as_str() {
-        Some("Succeeded") => return Phase::Done,
-        Some("Failed") if status["containerStatuses"].is_null() || !status["reason"].is_null() => {
-            return Phase::Failing(join(&text(&status["reason"]), &text(&status["message"])));
+    match status.phase.as_str() {
+        "Succeeded" => return Phase::Done,
+        "Failed" if status.container_statuses.is_empty() || !status.reason.is_empty() => {
+            return Phase::Failing(join(&status.reason, &status.message));
         }
         _ => {}
     }
-    if let Some(unscheduled) = condition("PodScheduled") {
-        return Phase::Starting(join("not scheduled", &text(&unscheduled["message"])));
+    if let Some(message) = unmet("PodScheduled") {
+        return Phase::Starting(join("not scheduled", message));
     }
-    let containers = ["initContainerStatuses", "containerStatuses"];
-    let containers = containers.into_iter().filter_map(|list| status[list].as_array()).flatten();
     // Init containers run one after another, so the first reason is the cause.
-    if let Some(phase) = containers.filter_map(container).next() {
+    if let Some(phase) =
+        status.init_container_statuses.iter().chain(&status.container_statuses).find_map(container)
+    {
         return phase;
     }
-    match condition("Ready") {
+    match unmet("Ready") {
         // Only the kubelet adds this condition.
-        None if status["phase"] == "Pending" => Phase::Starting("its kubelet has not started it".to_owned()),
+        None if status.phase == "Pending" => Phase::Starting("its kubelet has not started it".to_owned()),
         None => Phase::Running,
-        Some(condition) => Phase::Starting(join("not ready", &text(&condition["message"]))),
+        Some(message) => Phase::Starting(join("not ready", message)),
     }
 }
 
 /// None if the container has no problem.
-fn container(status: &Value) -> Option<Phase> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let (name, state) = (text(&status["name"]), &status["state"]);
-    if let Some(waiting) = state["waiting"].as_object() {
-        let (reason, message) = (waiting.get("reason"), waiting.get("message"));
-        let [reason, message] = [reason, message].map(|value| value.map(text).unwrap_or_default());
+fn container(ContainerStatus { name, ready, started, state, last_state }: &ContainerStatus) -> Option<Phase> {
+    if let Some(StateDetails { reason, message, .. }) = &state.waiting {
         if matches!(reason.as_str(), "" | "ContainerCreating" | "PodInitializing") {
-            return Some(Phase::Starting(join("starting", &message)));
+            return Some(Phase::Starting(join("starting", message)));
         }
-        let last = end(&status["lastState"]["terminated"]);
-        let why = last.map_or(message, |end| format!("{name}: {end}"));
-        return Some(Phase::Failing(join(&reason, &why)));
+        let why = end(last_state).map_or_else(|| message.clone(), |end| format!("{name}: {end}"));
+        return Some(Phase::Failing(join(reason, &why)));
     }
-    if let Some(end) = end(&state["terminated"]) {
+    if let Some(end) = end(state) {
         return Some(Phase::Failing(format!("{name}: {end}")));
     }
-    let is_running = !state["running"].is_null();
-    (is_running && status["ready"] == false && status["started"] != false)
+    (state.running.is_some() && !ready && *started != Some(false))
         .then(|| Phase::Starting(format!("{name} is not ready: its readiness probe fails")))
 }
 
 /// How a container has failed.
-fn end(terminated: &Value) -> Option<String> {
-    let code = terminated["exitCode"].as_i64().filter(|code| *code != 0)?;
-    Some(match terminated["reason"].as_str() {
-        None | Some("Error") => format!("exit status {code}"),
-        Some(reason) => format!("{reason} (exit status {code})"),
+fn end(state: &ContainerState) -> Option<String> {
+    let StateDetails { reason, exit_code, .. } =
+        state.terminated.as_ref().filter(|end| end.exit_code != 0)?;
+    Some(match reason.as_str() {
+        "" | "Error" => format!("exit status {exit_code}"),
+        reason => format!("{reason} (exit status {exit_code})"),
     })
 }
 
@@ -114,12 +104,12 @@ fn join(what: &str, message: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
     fn phase_of(status: &Value) -> Phase {
-        phase(&json!({ "metadata": {}, "status": status }))
+        phase(&api::of(&json!({ "status": status })))
     }
 
     fn containers(first: &Value) -> Value {
@@ -152,7 +142,7 @@ mod tests {
         assert_eq!(phase_of(&json!({ "conditions": unscheduled })), Phase::Starting(expected.to_owned()));
         assert_eq!(phase_of(&json!({ "phase": "Succeeded" })), Phase::Done);
         let deleted = json!({ "metadata": { "deletionTimestamp": "2026-11-21T12:00:00Z" } });
-        assert_eq!(phase(&deleted), Phase::Terminating);
+        assert_eq!(phase(&api::of(&deleted)), Phase::Terminating);
     }
 
     #[test]
@@ -180,15 +170,15 @@ mod tests {
     #[test]
     fn the_owner_of_a_replica_set_is_its_deployment() {
         let pod = |kind: &str, name: &str| {
-            json!({ "metadata": {
-            "labels": { "pod-template-hash": "7b84f5c7fd" },
-            "ownerReferences": [{ "kind": kind, "name": name, "controller": true }],
-        } })
+            api::of(&json!({
+                "labels": { "pod-template-hash": "7b84f5c7fd" },
+                "ownerReferences": [{ "kind": kind, "name": name, "controller": true }],
+            }))
         };
         let owned = |kind: &str, name: &str| Some((kind.to_owned(), name.to_owned()));
         assert_eq!(owner(&pod("ReplicaSet", "web-7b84f5c7fd")), owned("Deployment", "web"));
         assert_eq!(owner(&pod("ReplicaSet", "web")), owned("ReplicaSet", "web"));
         assert_eq!(owner(&pod("Node", "cp1")), None);
-        assert_eq!(owner(&json!({})), None);
+        assert_eq!(owner(&Metadata::default()), None);
     }
 }

@@ -93,10 +93,12 @@ impl State {
     /// Adds the present figures to all series.
     pub fn sample(&mut self, now: Instant) {
         self.machines.iter_mut().for_each(|machine| machine.sample(now));
-        let sum = |series: fn(&Machine) -> &Series| {
-            self.machines.iter().filter_map(|machine| series(machine).last()).reduce(|sum, one| sum + one)
+        let sum = |value: fn(&Machine) -> Option<f64>| {
+            self.machines.iter().filter_map(value).reduce(|sum, one| sum + one)
         };
-        let (cpu, memory) = (sum(|machine| &machine.cpu), sum(|machine| &machine.memory));
+        // A machine that misses a sample has not freed its memory.
+        let memory = sum(|machine| machine.memory.last()).and(sum(|machine| machine.memory.last_known()));
+        let cpu = sum(|machine| machine.cpu.last());
         self.cpu.push(cpu);
         self.memory.push(memory);
         self.requests.push(self.kubernetes.as_ref().and_then(|api| api.requests.per_second(now)));

@@ -12,4 +12,4 @@ pub use site::Site;
 pub use target::{Machine, Target};
 
 /// For a connection to a machine that may be off.
-pub(crate) const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+pub const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -12,6 +12,7 @@ use rustls::{ClientConfig, RootCertStore};
 use trust::pki::CertInfo;
 
 use super::site::{OutsideLab, Site};
+use crate::cluster::git;
 use crate::cluster::node_api::{ADMIN, CA_FILE, DIRECTORY, Inventory, MACHINES_FILE};
 
 const WARN_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
@@ -37,6 +38,11 @@ impl Target {
     /// Reads the client files of the cluster in `cluster`, which runs at `site`. An empty `names` selects all machines.
     pub fn load(cluster: &Path, identity: Option<&str>, names: &[String], site: &Site) -> Result<Self> {
         let directory = cluster.join(DIRECTORY);
+        if git::is_stale(cluster) {
+            let hint = format!("run slipway cluster unpack {}", cluster.display());
+            ensure!(directory.exists(), "this clone has no credentials yet: {hint}");
+            tracing::warn!("git has brought changes of the cluster: {hint}");
+        }
         let path = directory.join(MACHINES_FILE);
         let text = std::fs::read_to_string(&path)
             .with_context(|| format!("reading {} (slipway cluster new writes it)", path.display()))?;
@@ -142,11 +148,11 @@ pub fn client_config(ca: &[u8], certificate: &[u8], key: &[u8]) -> Result<Client
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::plan;
+    use crate::cluster::description;
 
     #[test]
     fn machines_are_selected_by_name() {
-        let plan = plan::demo();
+        let plan = description::demo();
         let inventory = Inventory::of(&plan);
         let select = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();

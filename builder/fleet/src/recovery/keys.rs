@@ -22,7 +22,7 @@ pub(super) fn newest(mut snapshot: impl Read) -> io::Result<Option<u32>> {
     Ok(newest)
 }
 
-/// The key of the value whose length begins these bytes.
+/// Reads the number of the key from a length and the value after it.
 fn number(bytes: &[u8]) -> Option<u32> {
     let length = bytes.iter().take(4).position(|byte| *byte < 0x80)? + 1;
     let rest = bytes.get(length..)?.strip_prefix(PREFIX)?;

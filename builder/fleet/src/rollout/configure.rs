@@ -1,12 +1,13 @@
 //! Gives a machine its latest config, and waits until its services run with it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use machine_config::service::CONFIG_READERS;
 use node_api::Verb;
-use node_api::reply::{ConfigChange, Etcd, Services, Status};
+use node_api::reply::{ConfigChange, ConfigTrial, Etcd, Services, Status, TrialPhase};
 use progress::{Amount, Outcome, Progress};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -15,9 +16,25 @@ use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target};
 
 /// For services to start with a new config.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
+/// For a trial, a rollback, and the reboot that a rollback of sysctls may need.
+const TRIAL_TIMEOUT: Duration = Duration::from_mins(15);
 /// For a machine to answer again after it has undone network settings.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(500);
+
+/// A machine was not healthy with a config, and runs the one before.
+#[derive(Debug)]
+pub struct RolledBack(ConfigTrial);
+
+impl fmt::Display for RolledBack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ConfigTrial { serial, reason, log, .. } = &self.0;
+        write!(f, "has rolled config {serial} back: {reason}")?;
+        log.iter().try_for_each(|line| write!(f, "\n  {}", line.replace(char::is_control, " ")))
+    }
+}
+
+impl std::error::Error for RolledBack {}
 
 /// Sends the signed config in `envelope`. Returns what the machine does with it.
 pub async fn configure(
@@ -44,7 +61,7 @@ pub async fn configure(
         return Ok(format!("has stored config {serial}: reboot it to use the config, because {why}"));
     }
     // Also without a change: an earlier run may have been interrupted here.
-    let after = settle(target, machine, serial).await?;
+    let after = settle(target, machine, serial, progress).await?;
     let is_restarted = |(name, starts): &(String, u32)| {
         !CONFIG_READERS.contains(&name.as_str()) && before.get(name).is_some_and(|before| before < starts)
     };
@@ -110,31 +127,54 @@ async fn starts(connection: &mut Connection) -> Result<BTreeMap<String, u32>> {
     Ok(reply.services.into_iter().map(|service| (service.name, service.starts)).collect())
 }
 
-/// Waits until the machine uses the config and all its services are ready.
-async fn settle(target: &Target, machine: &Machine, serial: u64) -> Result<BTreeMap<String, u32>> {
-    let deadline = Instant::now() + SETTLE_TIMEOUT;
+/// Waits until the machine has kept the config or rolled it back, and all its services are ready.
+async fn settle(
+    target: &Target,
+    machine: &Machine,
+    serial: u64,
+    progress: &Progress,
+) -> Result<BTreeMap<String, u32>> {
+    let task = progress.detail("try", &format!("config {serial} on {}", machine.name), Amount::Unknown);
+    let (started, mut trial) = (Instant::now(), None);
     loop {
         // A new connection each time, because the node API itself may restart.
         let attempt = async {
             let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
             let status: Status = connection.document(&ApiRequest::new(Verb::Status)).await?;
-            if status.config_serial != Some(serial) {
-                bail!("it still uses config {}", status.config_serial.unwrap_or_default());
+            trial = status.config_trial.filter(|trial| trial.serial == serial);
+            match &trial {
+                Some(ConfigTrial { phase: TrialPhase::Trial, reason, .. }) => bail!("on trial: {reason}"),
+                Some(ConfigTrial { phase: TrialPhase::RollingBack, reason, .. }) => {
+                    bail!("rolling back: {reason}")
+                }
+                Some(_) => {}
+                None => {
+                    let running = status.config_serial.unwrap_or_default();
+                    ensure!(running == serial, "it still uses config {running}");
+                }
             }
-            if !status.waiting_for.is_empty() {
-                bail!("waiting for {}", status.waiting_for.join(", "));
-            }
+            ensure!(status.waiting_for.is_empty(), "waiting for {}", status.waiting_for.join(", "));
             starts(&mut connection).await
         };
-        match attempt.await {
-            Err(error) if Instant::now() > deadline => {
-                return Err(error.context(format!(
-                    "not healthy with config {serial} after {} s",
-                    SETTLE_TIMEOUT.as_secs()
-                )));
+        let outcome = attempt.await;
+        let is_open = trial.as_ref().is_some_and(|trial| trial.phase != TrialPhase::RolledBack);
+        let limit = if is_open { TRIAL_TIMEOUT } else { SETTLE_TIMEOUT };
+        match (outcome, trial.clone().filter(|trial| trial.phase != TrialPhase::Trial)) {
+            (Err(error), _) if started.elapsed() < limit => task.message(&format!("{error:#}")),
+            (Ok(_), Some(failed)) => bail!(RolledBack(failed)),
+            (Err(error), Some(failed)) => {
+                return Err(anyhow!(RolledBack(failed)).context(format!("not healthy yet ({error:#})")));
             }
-            Err(_) => sleep(POLL).await,
-            Ok(starts) => return Ok(starts),
+            (Err(error), None) => {
+                return Err(
+                    error.context(format!("not healthy with config {serial} after {} s", limit.as_secs()))
+                );
+            }
+            (Ok(starts), None) => {
+                task.finish(Outcome::Done(String::new()));
+                return Ok(starts);
+            }
         }
+        sleep(POLL).await;
     }
 }

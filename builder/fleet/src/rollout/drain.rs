@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::sleep;
 
-use crate::kubernetes::node::is_ready;
+use crate::kubernetes::objects::{self, List, Node};
 use crate::kubernetes::{Kubernetes, KubernetesError};
 
 /// Set on Nodes that an upgrade has cordoned. Others stay as their operator left them.
@@ -28,18 +28,14 @@ fn path(node: &str) -> String {
 }
 
 /// Whether the Node runs pods that another Node can run.
-pub fn is_useful(nodes: &Value, node: &str) -> bool {
-    let (own, others): (Vec<&Value>, Vec<&Value>) =
-        items(nodes).partition(|found| found["metadata"]["name"] == node);
-    let takes_pods = |node: &&Value| {
-        let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
-        is_ready(node) && !is_cordoned(node) && !taints.any(|taint| taint["key"] == CONTROL_PLANE)
+pub fn is_useful(nodes: &[Node], node: &str) -> bool {
+    let (own, others): (Vec<&Node>, Vec<&Node>) = nodes.iter().partition(|found| found.metadata.name == node);
+    let takes_pods = |node: &Node| {
+        node.is_ready()
+            && !node.spec.unschedulable
+            && node.spec.taints.iter().all(|taint| taint.key != CONTROL_PLANE)
     };
-    own.into_iter().any(is_ready) && others.iter().any(takes_pods)
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list["items"].as_array().into_iter().flatten()
+    own.into_iter().any(Node::is_ready) && others.into_iter().any(takes_pods)
 }
 
 /// Keeps new pods away from the Node, and evicts all but those of DaemonSets and static pods.
@@ -52,14 +48,13 @@ pub async fn drain(api: &Kubernetes, node: &str) -> Result<()> {
 }
 
 async fn drain_within(api: &Kubernetes, node: &str, limit: Duration, poll: Duration) -> Result<()> {
-    let object = api.get(&path(node)).await?;
-    if !is_cordoned(&object) {
+    if !api.read::<Node>(&path(node)).await?.spec.unschedulable {
         let patch =
             json!({ "metadata": { "annotations": { CORDONED: "yes" } }, "spec": { "unschedulable": true } });
         api.merge(&path(node), &patch).await.context("cordoning the Node")?;
     }
     let list = async || {
-        let list = api.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await;
+        let list = api.read(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await;
         list.map(|list| movable(&list))
     };
     let (started, mut pods) = (Instant::now(), list().await?);
@@ -116,44 +111,33 @@ async fn evict(api: &Kubernetes, pod: &Pod) -> Result<Option<String>> {
 }
 
 /// The pods that run elsewhere when they are evicted.
-fn movable(list: &Value) -> Vec<Pod> {
-    let pod = |pod: &Value| {
-        let metadata = &pod["metadata"];
-        let owners = metadata["ownerReferences"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let stays = owners.iter().any(|owner| owner["kind"] == "DaemonSet")
-            || metadata["annotations"].get("kubernetes.io/config.mirror").is_some()
-            || matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-        (!stays).then(|| {
-            let text = |key: &str| metadata[key].as_str().unwrap_or_default();
-            Pod {
-                name: format!("{}/{}", text("namespace"), text("name")),
-                uid: text("uid").to_owned(),
-                is_stopping: metadata.get("deletionTimestamp").is_some(),
-            }
+fn movable(list: &List<objects::Pod>) -> Vec<Pod> {
+    let pod = |objects::Pod { metadata, status, .. }: &objects::Pod| {
+        let stays = metadata.owner_references.iter().any(|owner| owner.kind == "DaemonSet")
+            || metadata.annotations.contains_key("kubernetes.io/config.mirror")
+            || matches!(status.phase.as_str(), "Succeeded" | "Failed");
+        (!stays).then(|| Pod {
+            name: format!("{}/{}", metadata.namespace, metadata.name),
+            uid: metadata.uid.clone(),
+            is_stopping: metadata.deletion_timestamp.is_some(),
         })
     };
-    items(list).filter_map(pod).collect()
+    list.items.iter().filter_map(pod).collect()
 }
 
-fn is_cordoned(node: &Value) -> bool {
-    node["spec"]["unschedulable"] == true
-}
-
-fn is_cordoned_by_upgrade(node: &Value) -> bool {
-    node["metadata"]["annotations"].get(CORDONED).is_some()
+fn is_cordoned_by_upgrade(node: &Node) -> bool {
+    node.metadata.annotations.contains_key(CORDONED)
 }
 
 /// The Nodes that an interrupted upgrade has left cordoned.
 pub async fn left_cordoned(api: &Kubernetes) -> Result<Vec<String>> {
-    let nodes = api.get("/api/v1/nodes").await?;
-    let nodes = items(&nodes).filter(|node| is_cordoned_by_upgrade(node));
-    Ok(nodes.filter_map(|node| Some(node["metadata"]["name"].as_str()?.to_owned())).collect())
+    Ok(api.nodes().await?.into_iter().filter(is_cordoned_by_upgrade).map(|node| node.metadata.name).collect())
 }
 
 /// Waits until the Node of an upgraded machine is Ready, and lets it have pods again.
 pub async fn resume(api: &Kubernetes, node: &str) -> Result<()> {
     let started = Instant::now();
-    while !is_ready(&api.get(&path(node)).await?) {
+    while !api.read::<Node>(&path(node)).await?.is_ready() {
         if started.elapsed() > READY_TIMEOUT {
             bail!("its Node is not Ready after {} minutes", READY_TIMEOUT.as_secs() / 60);
         }
@@ -164,7 +148,7 @@ pub async fn resume(api: &Kubernetes, node: &str) -> Result<()> {
 
 /// Makes a Node schedulable, unless an operator has cordoned it.
 async fn uncordon(api: &Kubernetes, node: &str) -> Result<()> {
-    if is_cordoned_by_upgrade(&api.get(&path(node)).await?) {
+    if is_cordoned_by_upgrade(&api.read(&path(node)).await?) {
         let patch =
             json!({ "metadata": { "annotations": { CORDONED: null } }, "spec": { "unschedulable": null } });
         api.merge(&path(node), &patch).await.context("uncordoning the Node")?;
@@ -175,6 +159,8 @@ async fn uncordon(api: &Kubernetes, node: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
+
+    use serde_json::Value;
 
     use super::*;
     use crate::kubernetes::fake::{self, Reply};
@@ -198,7 +184,7 @@ mod tests {
         ]});
         let web = Pod { name: "shop/web".to_owned(), uid: String::new(), is_stopping: false };
         let old = Pod { name: "shop/old".to_owned(), uid: String::new(), is_stopping: true };
-        assert_eq!(movable(&list), [web, old]);
+        assert_eq!(movable(&objects::of(&list)), [web, old]);
     }
 
     #[test]
@@ -209,7 +195,7 @@ mod tests {
         };
         let is_useful = |w1: &str, other| {
             let nodes = json!({ "items": [node("w1", w1, json!({ "unschedulable": true })), other] });
-            is_useful(&nodes, "w1")
+            is_useful(&objects::of::<List<Node>>(&nodes).items, "w1")
         };
         assert!(is_useful("True", node("w2", "True", json!({}))));
         assert!(!is_useful("Unknown", node("w2", "True", json!({}))));
@@ -253,7 +239,7 @@ mod tests {
     async fn a_node_is_drained_when_its_budget_allows_and_gets_pods_again_afterwards() {
         let (api, node) = node(json!({}), 2);
         drain_within(&api, "w1", DRAIN_TIMEOUT, QUICK).await.unwrap();
-        assert!(is_cordoned(&node.lock().unwrap()));
+        assert!(node.lock().unwrap()["spec"]["unschedulable"] == true);
         uncordon(&api, "w1").await.unwrap();
         assert_eq!(*node.lock().unwrap(), json!({ "metadata": { "annotations": {} }, "spec": {} }));
     }
@@ -297,6 +283,6 @@ mod tests {
         let (api, node) = node(json!({ "unschedulable": true }), 0);
         drain_within(&api, "w1", DRAIN_TIMEOUT, QUICK).await.unwrap();
         uncordon(&api, "w1").await.unwrap();
-        assert!(is_cordoned(&node.lock().unwrap()));
+        assert!(node.lock().unwrap()["spec"]["unschedulable"] == true);
     }
 }

@@ -119,10 +119,10 @@ impl Fleet {
 
     pub async fn observe(&self, names: Option<&BTreeSet<String>>) -> Result<Vec<Machine>> {
         let nodes = match &self.api {
-            Some(api) => Some(api.get("/api/v1/nodes").await?),
+            Some(api) => Some(api.nodes().await?),
             None => None,
         };
-        let mut machines = observe::machines(&self.target, &self.roles, nodes.as_ref(), names).await?;
+        let mut machines = observe::machines(&self.target, &self.roles, nodes.as_deref(), names).await?;
         for machine in
             machines.iter_mut().filter(|machine| !machine.answers() && self.new.contains(&machine.name))
         {
@@ -149,32 +149,41 @@ impl Fleet {
         change: impl AsyncFn(&node::Machine) -> Result<D, Failure>,
         report: &mut Report<D>,
     ) -> Result<()> {
+        self.roll_out_after(async { Ok(()) }, goal, change, report).await
+    }
+
+    /// Like [`Self::roll_out`], with a first step that needs the lock, too.
+    pub(super) async fn roll_out_after<D>(
+        &self,
+        first: impl Future<Output = Result<()>>,
+        goal: &Goal,
+        change: impl AsyncFn(&node::Machine) -> Result<D, Failure>,
+        report: &mut Report<D>,
+    ) -> Result<()> {
         let Some(api) = &self.api else {
+            first.await?;
             let world = Running { fleet: self, lock: None, change };
             return engine::run(&world, goal, &self.progress, report).await;
         };
         let locked = async |lock: &Lock, interrupted: &[String]| {
             self.recover(api, interrupted, goal).await?;
+            first.await?;
             let world = Running { fleet: self, lock: Some(lock), change };
             engine::run(&world, goal, &self.progress, report).await
         };
         Lock::hold(api, self.operator.clone(), &self.progress, locked).await
     }
 
-    /// Refuses to stop one of these machines while the cluster needs it, because another one has failed.
+    /// Refuses to stop these machines together while the cluster needs one of them.
     pub async fn refuse_needed(&self, names: &[String]) -> Result<()> {
-        let is_server = |machine: &&node::Machine| {
-            [Part::Etcd, Part::ControlPlane, Part::Lb].into_iter().any(|part| self.has_part(machine, part))
-        };
-        let servers = self.target.machines.iter().filter(is_server);
-        let servers: BTreeSet<String> = servers.map(|machine| machine.name.clone()).collect();
+        let servers = self.with_parts(&[Part::Etcd, Part::ControlPlane, Part::Lb]).machines;
+        let servers: BTreeSet<String> = servers.into_iter().map(|machine| machine.name).collect();
         if !names.iter().any(|name| servers.contains(name)) {
             return Ok(());
         }
         let machines = observe::machines(&self.target, &self.roles, None, Some(&servers)).await?;
-        let mut named = machines.iter().filter(|machine| names.contains(&machine.name));
-        match named.find_map(|machine| plan::needed(machine, &machines)) {
-            Some(why) => bail!("{why}. Repair the cluster first, or add --force"),
+        match plan::needed_together(names, machines) {
+            Some(why) => bail!("{why}. Add --force to go on anyway"),
             None => Ok(()),
         }
     }
@@ -237,7 +246,7 @@ impl Fleet {
     ) -> Result<T> {
         self.hand_over_etcd(machine).await?;
         if let Some(api) = &self.api
-            && drain::is_useful(&api.get("/api/v1/nodes").await?, &machine.name)
+            && drain::is_useful(&api.nodes().await?, &machine.name)
         {
             let task = self.progress.task("drain", &machine.name, Amount::Unknown);
             drain::drain(api, &machine.name).await?;
@@ -265,7 +274,14 @@ impl Fleet {
         Ok(booted)
     }
 
-    pub(crate) fn has_part(&self, machine: &node::Machine, part: Part) -> bool {
+    /// The machines with one of these parts.
+    pub fn with_parts(&self, parts: &[Part]) -> Target {
+        let mut target = self.target.clone();
+        target.machines.retain(|machine| parts.iter().any(|part| self.has_part(machine, *part)));
+        target
+    }
+
+    fn has_part(&self, machine: &node::Machine, part: Part) -> bool {
         self.roles.get(&machine.role).is_some_and(|role| role.parts.contains(&part))
     }
 
@@ -318,7 +334,7 @@ impl<D, F: AsyncFn(&node::Machine) -> Result<D, Failure>> World for Running<'_, 
     }
 }
 
-pub(super) async fn ask<T: DeserializeOwned>(
+pub(crate) async fn ask<T: DeserializeOwned>(
     target: &Target,
     machine: &node::Machine,
     verb: Verb,

@@ -9,11 +9,12 @@ use anyhow::{Context as _, Result, bail};
 use hyper::StatusCode;
 use jiff::Timestamp;
 use progress::{Amount, Outcome, Progress};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::signal::ctrl_c;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::kubernetes::objects::Lease;
 use crate::kubernetes::{Kubernetes, KubernetesError};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
@@ -26,7 +27,7 @@ pub(crate) const LIFETIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct Lock {
-    lease: Lease,
+    lease: Holder,
     /// Ends with the lock.
     renewal: JoinSet<()>,
 }
@@ -39,7 +40,7 @@ impl Lock {
         progress: &Progress,
         upgrade: impl AsyncFnOnce(&Self, &[String]) -> Result<T>,
     ) -> Result<T> {
-        let lease = Lease { api: api.clone(), operator, lifetime: LIFETIME };
+        let lease = Holder { api: api.clone(), operator, lifetime: LIFETIME };
         let (lock, interrupted) = Self::take(lease, progress).await?;
         let outcome = tokio::select! {
             outcome = upgrade(&lock, &interrupted) => Some(outcome),
@@ -51,7 +52,7 @@ impl Lock {
         outcome.unwrap_or_else(|| bail!("interrupted: to continue, run the same command again"))
     }
 
-    async fn take(lease: Lease, progress: &Progress) -> Result<(Self, Vec<String>)> {
+    async fn take(lease: Holder, progress: &Progress) -> Result<(Self, Vec<String>)> {
         let before = lease.take(progress).await.context("locking the cluster")?;
         let renewed = lease.clone();
         let mut renewal = JoinSet::new();
@@ -92,15 +93,15 @@ pub(super) async fn create(api: &Kubernetes) -> Result<(), KubernetesError> {
 }
 
 #[derive(Debug, Clone)]
-struct Lease {
+struct Holder {
     api: Kubernetes,
     operator: String,
     lifetime: Duration,
 }
 
-impl Lease {
+impl Holder {
     /// Returns the Lease as it was before.
-    async fn take(&self, progress: &Progress) -> Result<Value> {
+    async fn take(&self, progress: &Progress) -> Result<Lease> {
         create(&self.api).await?;
         loop {
             let lease = self.wait_for_holder(progress).await?;
@@ -111,14 +112,14 @@ impl Lease {
     }
 
     /// Waits until the Lease has no other holder, or none that renews it. The times in it may be from a wrong clock.
-    async fn wait_for_holder(&self, progress: &Progress) -> Result<Value> {
+    async fn wait_for_holder(&self, progress: &Progress) -> Result<Lease> {
         let (started, first) = (Instant::now(), self.read().await?);
         let Some(other) = self.other_holder(&first) else { return Ok(first) };
         let task = progress.task("wait", &format!("for the lock of {other}"), Amount::Unknown);
         loop {
             sleep(self.lifetime / 60).await;
             let lease = self.read().await?;
-            if self.other_holder(&lease).is_some() && lease["spec"] != first["spec"] {
+            if self.other_holder(&lease).is_some() && lease.spec != first.spec {
                 bail!(self.refusal(&lease));
             }
             if self.other_holder(&lease).is_none() || started.elapsed() > self.lifetime {
@@ -141,14 +142,14 @@ impl Lease {
         }
     }
 
-    async fn read(&self) -> Result<Value> {
-        Ok(self.api.get(PATH).await?)
+    async fn read(&self) -> Result<Lease> {
+        self.api.read(PATH).await
     }
 
     /// Returns false if the Lease has changed since it was read.
-    async fn write(&self, lease: &Value, holder: Option<&str>, machines: Option<&[String]>) -> Result<bool> {
+    async fn write(&self, lease: &Lease, holder: Option<&str>, machines: Option<&[String]>) -> Result<bool> {
         let mut patch = json!({
-            "metadata": { "resourceVersion": lease["metadata"]["resourceVersion"] },
+            "metadata": { "resourceVersion": lease.metadata.resource_version },
             "spec": {
                 "holderIdentity": holder,
                 "leaseDurationSeconds": self.lifetime.as_secs(),
@@ -164,11 +165,11 @@ impl Lease {
         }
     }
 
-    fn other_holder<'a>(&self, lease: &'a Value) -> Option<&'a str> {
-        lease["spec"]["holderIdentity"].as_str().filter(|holder| *holder != self.operator)
+    fn other_holder<'a>(&self, lease: &'a Lease) -> Option<&'a str> {
+        lease.spec.holder_identity.as_deref().filter(|holder| *holder != self.operator)
     }
 
-    fn refusal(&self, lease: &Value) -> String {
+    fn refusal(&self, lease: &Lease) -> String {
         let machines = machines(lease);
         let what = if machines.is_empty() { "the cluster".to_owned() } else { machines.join(", ") };
         format!("{} is changing {what}", self.other_holder(lease).unwrap_or_default())
@@ -176,14 +177,16 @@ impl Lease {
 }
 
 /// The machines under way.
-pub(crate) fn machines(lease: &Value) -> Vec<String> {
-    let names = lease["metadata"]["annotations"][MACHINES].as_str().unwrap_or_default();
+pub(crate) fn machines(lease: &Lease) -> Vec<String> {
+    let names = lease.metadata.annotations.get(MACHINES).map_or("", String::as_str);
     names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
+
+    use serde_json::Value;
 
     use super::*;
     use crate::kubernetes::fake::{self, Reply};
@@ -204,8 +207,8 @@ mod tests {
                 "PATCH" => request.merge_into(&mut lease),
                 _ => return Reply::ok(lease.clone()),
             }
-            let version = lease["metadata"]["resourceVersion"].as_u64().unwrap_or(0) + 1;
-            lease["metadata"]["resourceVersion"] = json!(version);
+            let version = lease["metadata"]["resourceVersion"].as_str().map_or(0, str::len) + 1;
+            lease["metadata"]["resourceVersion"] = json!("1".repeat(version));
             Reply::ok(lease.clone())
         })
     }
@@ -213,7 +216,7 @@ mod tests {
     /// Locks end after 600 ms without a renewal.
     async fn take(api: &Kubernetes, operator: &str) -> Result<(Lock, Vec<String>)> {
         let lifetime = Duration::from_millis(600);
-        let lease = Lease { api: api.clone(), operator: operator.to_owned(), lifetime };
+        let lease = Holder { api: api.clone(), operator: operator.to_owned(), lifetime };
         Lock::take(lease, &Progress::silent()).await
     }
 

@@ -8,11 +8,11 @@ use futures_util::{StreamExt as _, stream};
 use images::profile::Roles;
 use machine_config::Part;
 use node_api::Verb;
-use node_api::reply::{Etcd, EtcdMember, Network, Stage, Status, Upgrade, UpgradePhase};
+use node_api::reply::{Etcd, EtcdMember, Network, Stage, Status, TrialPhase, Upgrade, UpgradePhase};
 use semver::Version;
-use serde_json::Value;
 
 use super::machine::{Machine, System};
+use crate::kubernetes::objects::Node;
 use crate::node::fan_out::CONNECTIONS_MAX;
 use crate::node::{self, ApiRequest, CONNECT_TIMEOUT, Connection, Target};
 
@@ -20,7 +20,7 @@ use crate::node::{self, ApiRequest, CONNECT_TIMEOUT, Connection, Target};
 pub async fn machines(
     target: &Target,
     roles: &Roles,
-    nodes: Option<&Value>,
+    nodes: Option<&[Node]>,
     names: Option<&BTreeSet<String>>,
 ) -> Result<Vec<Machine>> {
     let versions = nodes.map(kubelet_versions);
@@ -125,6 +125,8 @@ async fn ask(
     }
     ensure!(status.waiting_for.is_empty(), "waiting for {}", status.waiting_for.join(", "));
     ensure!(status.stage == Stage::Up, "booting or shutting down");
+    let is_decided = status.config_trial.is_none_or(|trial| trial.phase == TrialPhase::RolledBack);
+    ensure!(is_decided, "its new config is on trial");
     let upgrade: Upgrade = connection.document(&ApiRequest::new(Verb::Upgrade)).await?;
     ensure!(upgrade.phase != UpgradePhase::Trial, "its new system is on trial");
     let Upgrade { version, generation, reason, .. } = upgrade;
@@ -138,12 +140,12 @@ async fn ask(
 }
 
 /// The Kubernetes version of each Node's machine: all programs of an image have the same.
-fn kubelet_versions(nodes: &Value) -> BTreeMap<String, Version> {
-    let version = |node: &Value| {
-        let version = node["status"]["nodeInfo"]["kubeletVersion"].as_str()?;
-        Some((node["metadata"]["name"].as_str()?.to_owned(), version.trim_start_matches('v').parse().ok()?))
+fn kubelet_versions(nodes: &[Node]) -> BTreeMap<String, Version> {
+    let version = |node: &Node| {
+        let version = node.status.node_info.kubelet_version.trim_start_matches('v');
+        Some((node.metadata.name.clone(), version.parse().ok()?))
     };
-    nodes["items"].as_array().into_iter().flatten().filter_map(version).collect()
+    nodes.iter().filter_map(version).collect()
 }
 
 #[cfg(test)]
@@ -155,7 +157,8 @@ mod tests {
     #[test]
     fn versions_of_kubelets_are_read_from_their_nodes() {
         let node = |name: &str, version: &str| json!({ "metadata": { "name": name }, "status": { "nodeInfo": { "kubeletVersion": version } } });
-        let nodes = json!({ "items": [node("cp1", "v1.36.8"), node("w1", "")] });
+        let nodes =
+            [node("cp1", "v1.36.8"), node("w1", "")].map(|node| crate::kubernetes::objects::of(&node));
         assert_eq!(kubelet_versions(&nodes), BTreeMap::from([("cp1".to_owned(), Version::new(1, 36, 8))]));
     }
 }

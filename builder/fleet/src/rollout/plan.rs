@@ -172,6 +172,19 @@ pub fn needed(machine: &Machine, machines: &[Machine]) -> Option<String> {
     })
 }
 
+/// Like [`needed`], for machines that stop at the same time.
+pub fn needed_together(names: &[String], mut machines: Vec<Machine>) -> Option<String> {
+    for name in names {
+        let Some(at) = machines.iter().position(|machine| machine.name == *name) else { continue };
+        if let Some(why) = needed(&machines[at], &machines) {
+            return Some(why);
+        }
+        machines[at].serving.clear();
+        machines[at].system = Err("this command stops it, too".to_owned());
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::systems::tests::{machine, system};
@@ -230,6 +243,13 @@ mod tests {
             assert!(found.postponed.iter().all(|postponed| postponed.why.starts_with(off)));
             assert!(!found.groups.is_empty());
         }
+    }
+
+    #[test]
+    fn two_of_three_members_do_not_stop_together() {
+        let why = |names: [&str; 2]| needed_together(&names.map(str::to_owned), cluster(1));
+        assert_eq!(why(["etcd1", "cp1"]), None);
+        assert!(why(["etcd1", "etcd3"]).unwrap().contains("etcd could lose its quorum"));
     }
 
     #[test]

@@ -1,15 +1,18 @@
 //! Reboots machines one after another.
 
+use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use anyhow::Result;
 use node_api::Verb;
-use node_api::reply::{Accepted, Stage, Status};
+use node_api::health::{STEADY_FOR, Streak};
+use node_api::reply::{Accepted, Services, Stage, Status};
 use node_api::request::EndRequest;
 use tokio::time::Instant;
 
 use super::fleet::{Fleet, ask};
+use crate::kubernetes::objects::Node;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine};
 
 /// Moves the machine's work to others, reboots it, and waits until it is healthy. Returns how long it took.
@@ -20,29 +23,55 @@ pub async fn reboot(fleet: &Fleet, machine: &Machine, end: &EndRequest) -> Resul
         let mut connection = Connection::open(&fleet.target, machine, CONNECT_TIMEOUT).await?;
         connection.document::<Accepted>(&request).await.map(drop)
     };
-    fleet.restart(machine, boot, async || wait(fleet, machine).await).await?;
+    let needs_node = is_node_ready(fleet, machine).await;
+    let booted = async || {
+        let ordered = Instant::now();
+        // Its uptime shows whether it has begun again.
+        let has_booted = async |status: &Status| u128::from(status.uptime_ms) < ordered.elapsed().as_millis();
+        until_healthy(fleet, machine, needs_node, has_booted).await
+    };
+    fleet.restart(machine, boot, booted).await?;
     Ok(started.elapsed())
 }
 
-async fn wait(fleet: &Fleet, machine: &Machine) -> Result<()> {
-    let ordered = Instant::now();
-    let look = async || {
-        let status = ask::<Status>(&fleet.target, machine, Verb::Status).await.ok();
-        // Its uptime shows whether it has begun again.
-        let booted = status.filter(|status| u128::from(status.uptime_ms) < ordered.elapsed().as_millis());
-        booted.map_or_else(rebooting, |status| health(&status).map_break(Ok))
+pub(super) async fn is_node_ready(fleet: &Fleet, machine: &Machine) -> bool {
+    fleet.api.is_some() && check_node(fleet, machine).await.is_ok()
+}
+
+async fn check_node(fleet: &Fleet, machine: &Machine) -> Result<(), String> {
+    let Some(api) = &fleet.api else { return Ok(()) };
+    let found = api.read_once::<Node>(&format!("/api/v1/nodes/{}", machine.name)).await;
+    found.map_err(|error| error.to_string())?.check_ready()
+}
+
+/// Waits for a machine that reboots, by the definition of [`node_api::health`].
+pub(super) async fn until_healthy(
+    fleet: &Fleet,
+    machine: &Machine,
+    needs_node: bool,
+    has_booted: impl AsyncFn(&Status) -> bool,
+) -> Result<()> {
+    let (started, streak) = (Instant::now(), RefCell::new(Streak::default()));
+    let check = async || {
+        let rebooting = || "rebooting".to_owned();
+        let status = ask::<Status>(&fleet.target, machine, Verb::Status).await.map_err(|_| rebooting())?;
+        if !has_booted(&status).await || !matches!(status.stage, Stage::Booting | Stage::Up) {
+            return Err(rebooting());
+        }
+        let Services { services } =
+            ask(&fleet.target, machine, Verb::Services).await.map_err(|_| rebooting())?;
+        let wanted = services.iter().filter(|service| service.wanted);
+        let readings = wanted.map(|service| (service.starts, service.state.is_good()));
+        let steady = streak.borrow_mut().note(started.elapsed(), readings);
+        match steady {
+            None => Err(format!("waiting for {}", status.waiting_for.join(", "))),
+            Some(steady) if steady < STEADY_FOR => Err("waiting for steady services".to_owned()),
+            Some(_) if needs_node => {
+                check_node(fleet, machine).await.map_err(|why| format!("waiting: {why}"))
+            }
+            Some(_) => Ok(()),
+        }
     };
+    let look = async || check().await.map_or_else(ControlFlow::Continue, |()| ControlFlow::Break(Ok(())));
     fleet.watch_boot(machine, look).await
-}
-
-pub(super) fn rebooting<T>() -> ControlFlow<T, String> {
-    ControlFlow::Continue("rebooting".to_owned())
-}
-
-/// Ends the wait for a machine that has booted, or says what it waits for.
-pub(super) fn health(status: &Status) -> ControlFlow<(), String> {
-    match status.stage == Stage::Up && status.waiting_for.is_empty() {
-        true => ControlFlow::Break(()),
-        false => ControlFlow::Continue(format!("waits for {}", status.waiting_for.join(", "))),
-    }
 }

@@ -63,14 +63,15 @@ impl Updates {
         parallel: usize,
         report: &mut Report<Upgraded>,
     ) -> Result<()> {
-        self.preview(fleet, parallel).await?;
+        // A machine takes one offer at a time, so these would disturb another operator's upgrade.
+        let offers = async { self.preview(fleet, parallel).await.map(drop) };
         let upgrade = async |machine: &_| {
             let machine: &crate::node::Machine = machine;
             let bundle = self.bundles.get(&machine.role).context("finding its update")?;
             let outcome = MachineUpgrade { fleet, machine, bundle }.run().await;
             outcome.with_context(|| format!("upgrading {}", machine.name)).map_err(Failure::Stop)
         };
-        fleet.roll_out(&Goal::Systems(self.systems.clone(), parallel), upgrade, report).await?;
+        fleet.roll_out_after(offers, &Goal::Systems(self.systems.clone(), parallel), upgrade, report).await?;
         let state = || systems::state(&report.machines, &self.systems);
         let failures: Vec<String> = report.failed.iter().map(|(_, error)| format!("{error:#}")).collect();
         ensure!(failures.is_empty(), "{}\n{}", failures.join("\n"), state());

@@ -10,7 +10,7 @@ use node_api::reply::{Accepted, MissingBlocks, Status, Upgrade, UpgradePhase};
 use progress::{Amount, Outcome};
 
 use super::fleet::{Fleet, ask};
-use super::reboot::{health, rebooting};
+use super::reboot::{is_node_ready, until_healthy};
 use crate::node::{CONNECT_TIMEOUT, Connection, Machine, Upload};
 
 /// An update for a machine.
@@ -87,18 +87,13 @@ impl MachineUpgrade<'_> {
 pub async fn roll_back(fleet: &Fleet, machine: &Machine) -> Result<String> {
     let before: Upgrade = ask(&fleet.target, machine, Verb::Upgrade).await?;
     let boot = async { ask::<Accepted>(&fleet.target, machine, Verb::UpgradeRollback).await.map(drop) };
-    let look = async || {
-        let Ok(found) = ask::<Upgrade>(&fleet.target, machine, Verb::Upgrade).await else {
-            return rebooting();
-        };
-        match ask::<Status>(&fleet.target, machine, Verb::Status).await {
-            Ok(status) if found.generation != before.generation => {
-                health(&status).map_break(|()| Ok(found.version))
-            }
-            _ => rebooting(),
-        }
-    };
-    fleet.restart(machine, boot, async || fleet.watch_boot(machine, look).await).await
+    let needs_node = is_node_ready(fleet, machine).await;
+    let running = async || ask::<Upgrade>(&fleet.target, machine, Verb::Upgrade).await;
+    let has_booted = async |_: &Status| running().await.is_ok_and(|now| now.generation != before.generation);
+    fleet
+        .restart(machine, boot, async || until_healthy(fleet, machine, needs_node, has_booted).await)
+        .await?;
+    Ok(running().await?.version)
 }
 
 /// Waits after a reboot until there is an outcome.

@@ -8,7 +8,7 @@ use crate::profile::{Profiles, Role};
 #[derive(Debug, thiserror::Error)]
 pub enum ServicesError {
     /// Dependencies between services are wrong.
-    #[error("the services of role {role}: {source}")]
+    #[error("the services of role {role}")]
     Layout { role: String, source: LayoutError },
     #[error("role {role} has the service {service}, which is not in profiles/services")]
     Unknown { role: String, service: String },

@@ -113,7 +113,7 @@ impl Authority {
             return Err(PkiError::Mismatch { subject: info.common_name });
         }
         let issuer = Issuer::from_ca_cert_pem(certificate, key)
-            .map_err(|source| PkiError::Make { doing: "loading an authority", source })?;
+            .map_err(|cause| PkiError::Make { doing: "loading an authority", cause })?;
         Ok(Self { issuer, info })
     }
 
@@ -132,7 +132,7 @@ impl Authority {
     }
 
     fn certify(&self, leaf: &Leaf, validity: Validity, key: &impl PublicKeyData) -> Result<String, PkiError> {
-        let making = |source| PkiError::Make { doing: "issuing a certificate", source };
+        let making = |cause| PkiError::Make { doing: "issuing a certificate", cause };
         let mut params =
             parameters(&leaf.common_name, leaf.organization.as_deref(), validity.within(&self.info)?);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -162,7 +162,7 @@ fn self_signed(common_name: &str, key: &KeyPair, validity: Validity) -> Result<S
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages =
         vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-    let making = |source| PkiError::Make { doing: "signing an authority", source };
+    let making = |cause| PkiError::Make { doing: "signing an authority", cause };
     Ok(params.self_signed(key).map_err(making)?.pem())
 }
 
@@ -181,7 +181,7 @@ fn parameters(common_name: &str, organization: Option<&str>, validity: Validity)
 
 pub(super) fn new_key() -> Result<KeyPair, PkiError> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-        .map_err(|source| PkiError::Make { doing: "generating a key", source })
+        .map_err(|cause| PkiError::Make { doing: "generating a key", cause })
 }
 
 #[cfg(test)]

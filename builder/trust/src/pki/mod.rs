@@ -10,8 +10,8 @@ pub use request::Request;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    #[error("{doing}: {source}")]
-    Make { doing: &'static str, source: rcgen::Error },
+    #[error("{doing}: {cause}")]
+    Make { doing: &'static str, cause: rcgen::Error },
     /// `why` never quotes the input, which may be a private key.
     #[error("reading {what}: {why}")]
     Read { what: &'static str, why: String },

@@ -1,8 +1,10 @@
 //! `slipway etcd`: the members of a cluster's etcd.
 
 mod maintenance;
+mod recover;
 mod restore;
 mod snapshot;
+mod verify;
 
 use anyhow::{Result, ensure};
 use fleet::node::{ApiRequest, Connection, Machine, Target};
@@ -30,6 +32,10 @@ enum Verb {
     Snapshot(snapshot::Args),
     /// Replace the data of all members by a snapshot
     Restore(restore::Args),
+    /// Restore a snapshot in a lab on this computer, and read its objects and Secrets. Reaches no real machine
+    Verify(verify::Args),
+    /// Make the last member a cluster again, with its newest data, after the others are lost
+    Recover(recover::Args),
     /// Release unused space, one member at a time, and clear solved alarms. Repairs a full etcd
     Defrag(maintenance::DefragArgs),
     /// Make the member that --node names the leader
@@ -47,6 +53,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         Verb::Status(args) => status(args, context),
         Verb::Snapshot(args) => snapshot::run(args, context),
         Verb::Restore(args) => restore::run(args, context),
+        Verb::Verify(args) => verify::run(args, context),
+        Verb::Recover(args) => recover::run(args, context),
         Verb::Defrag(args) => maintenance::defrag(args, context),
         Verb::MoveLeader(args) => maintenance::move_leader(args, context),
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use fleet::recovery::Restore;
+use fleet::recovery::Recovery;
 use serde_json::json;
 
 use super::super::target_args::TargetArgs;
@@ -27,9 +27,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         "a restore replaces the data of all members: leave --node out"
     );
     snapshot::open(&args.file)?;
-    let restore =
-        Restore { fleet: &fleet, snapshot: &args.file, connect_timeout: args.target.connect_timeout() };
-    let names = runtime()?.block_on(restore.run())?;
+    let recovery = Recovery { fleet: &fleet, connect_timeout: args.target.connect_timeout() };
+    let names = runtime()?.block_on(recovery.restore(&args.file))?;
     if context.json {
         return print::line(json!({ "restored": names }));
     }

@@ -91,14 +91,16 @@ fn choose<'a>(replies: &'a [Reply<Etcd>], stored: Option<&str>) -> Result<(&'a M
         let (machine, name) = found.context("no member that answers has this snapshot")?;
         return Ok((machine, Some(name.to_owned())));
     }
-    let healthy = answers().filter_map(|(machine, etcd)| {
-        let member = etcd.member.as_ref().filter(|member| member.has_leader && !member.is_learner)?;
-        Some((machine, member.is_leader))
-    });
-    match healthy.min_by_key(|(_, is_leader)| *is_leader) {
-        Some((machine, _)) => Ok((machine, None)),
-        None => bail!("no etcd member with a quorum answers: get the last stored snapshot with --stored"),
+    let voters = answers().filter_map(|(machine, etcd)| Some((machine, etcd.member.as_ref()?)));
+    let best =
+        voters.filter(|(_, member)| !member.is_learner).min_by_key(|(_, it)| (!it.has_leader, it.is_leader));
+    let Some((machine, member)) = best else {
+        bail!("no etcd member answers: get the last stored snapshot with --stored")
+    };
+    if !member.has_leader {
+        tracing::warn!("{} has no quorum, so its snapshot may lack the last writes", machine.name);
     }
+    Ok((machine, None))
 }
 
 /// Checks the checksum at the end of a snapshot.

@@ -90,7 +90,7 @@ fn machines_under_way_are_no_problem_until_the_change_is_interrupted() {
         "metadata": { "annotations": { "slipway-machines": "w2" } },
         "spec": { "holderIdentity": "ann@laptop" },
     });
-    state.kubernetes.as_mut().unwrap().change.update(lease, begin);
+    state.kubernetes.as_mut().unwrap().change.update(crate::kubernetes::objects::of(&lease), begin);
     assert_eq!(
         levels(&of(&state, begin, Timestamp::UNIX_EPOCH)),
         [(Level::Good, "up"), (Level::Busy, "changing")]

@@ -170,7 +170,7 @@ fn flatten<'i>(prefix: &str, nested: DeTable<'i>, flat: &mut DeTable<'i>) {
 #[cfg(test)]
 mod tests {
     use crate::cluster::Plan;
-    use crate::cluster::plan::parse_shipped;
+    use crate::cluster::description::parse_shipped;
 
     const HOME: &str = r#"name = "home"
 

@@ -133,7 +133,7 @@ pub(super) fn hints(plan: &Plan) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use crate::cluster::Plan;
-    use crate::cluster::plan::{PlanError, parse_shipped};
+    use crate::cluster::description::{PlanError, parse_shipped};
 
     const STACKED: &str = crate::cluster::examples::STACKED;
 

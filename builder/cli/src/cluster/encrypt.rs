@@ -1,0 +1,73 @@
+//! `slipway cluster encrypt` and `unpack`: a cluster's directory in git.
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use fleet::changes::{Encryption, Signer};
+use fleet::cluster::{admin, git};
+use serde_json::json;
+
+use super::{ClusterArgs, change};
+use crate::Context;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Your own key is ~/.config/slipway/keys/age.key, or the file that SLIPWAY_AGE_KEY names. age-keygen makes one."
+)]
+pub struct Args {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// Add the public age key of an operator; repeat for more. The first run also adds your own
+    #[arg(long, value_name = "NAME=KEY")]
+    add: Vec<String>,
+    /// Remove the key of an operator; repeat for more
+    #[arg(long, value_name = "NAME")]
+    remove: Vec<String>,
+    /// Move the passwords of cluster.toml into the secrets
+    #[arg(long)]
+    move_passwords: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct UnpackArgs {
+    /// Directory of the cluster
+    #[arg(value_name = "DIR", env = "SLIPWAY_CLUSTER")]
+    directory: PathBuf,
+}
+
+pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
+    let pair =
+        |text: &String| text.split_once('=').map(|(name, key)| (name.trim().to_owned(), key.to_owned()));
+    let add: Vec<_> = args.add.iter().filter_map(pair).filter(|(name, _)| !name.is_empty()).collect();
+    // Not quoted, because it may be a private key.
+    ensure!(add.len() == args.add.len(), "--add needs a name and a key, such as --add ann=age1…");
+    let encryption = Encryption { add: &add, remove: &args.remove, moves_passwords: args.move_passwords };
+    change(&args.cluster, Signer::OwnKey, context, async |cluster| {
+        let recipients = cluster.encrypt(&encryption)?;
+        match context.json {
+            true => println!("{}", json!({ "recipients": recipients })),
+            false => recipients.iter().for_each(|(name, key)| println!("{key}  {name}")),
+        }
+        if !args.remove.is_empty() {
+            context
+                .progress
+                .note("a removed key still opens older commits: replace the secrets, see docs/security.md");
+        }
+        Ok(())
+    })
+}
+
+pub(super) fn unpack(UnpackArgs { directory }: &UnpackArgs, context: &Context) -> Result<()> {
+    ensure!(
+        git::is_encrypted(directory),
+        "{} is no encrypted cluster, so there is nothing to unpack",
+        directory.display()
+    );
+    git::unpack(directory, &context.catalog()?)?;
+    let kubeconfig = directory.join(admin::KUBECONFIG);
+    match context.json {
+        true => println!("{}", json!({ "directory": directory, "kubeconfig": kubeconfig })),
+        false => println!("kubeconfig: {}", kubeconfig.display()),
+    }
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! The changes that an edited description asks for.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use images::profile::Catalog;
+use jiff::Timestamp;
+use machine_config::{MachineConfig, MachineName};
+
+use crate::cluster::differences::differences;
+use crate::cluster::update::{Configs, new_configs, objections};
+use crate::cluster::{Plan, Secrets, directory, git, issue};
+
+#[derive(Debug)]
+pub struct Review {
+    /// The machines with each change, in the order of the plan.
+    pub changes: BTreeMap<String, Vec<MachineName>>,
+    /// The machines that were in the cluster before, and stay.
+    staying: Vec<MachineName>,
+}
+
+impl Review {
+    /// With `resets_removed`, machines that leave lose their data.
+    pub(super) fn new(
+        plan: &Plan,
+        current: &Configs,
+        configs: &[MachineConfig],
+        resets_removed: bool,
+    ) -> Result<Self> {
+        let mut changes: BTreeMap<String, Vec<MachineName>> = BTreeMap::new();
+        for new in configs {
+            let name = &new.header.machine;
+            let differences = match current.get(name) {
+                Some(old) => differences(old, new).context("comparing configs")?,
+                None => vec![format!("new {} at {}", new.header.role, new.network.address)],
+            };
+            for difference in differences {
+                changes.entry(difference).or_default().push(name.clone());
+            }
+        }
+        let is_planned = |name: &MachineName| plan.machines.iter().any(|machine| machine.name == *name);
+        let (staying, removed): (Vec<_>, Vec<_>) = current.keys().cloned().partition(is_planned);
+        if !removed.is_empty() {
+            let change = match resets_removed {
+                true => "removed: loses its data and shuts down, and its Node is deleted",
+                false => "removed: shuts down, and its Node is deleted",
+            };
+            changes.insert(change.to_owned(), removed);
+        }
+        Ok(Self { changes, staying })
+    }
+
+    /// For an encrypted directory, without any key: compares the configs that both descriptions give with random secrets.
+    pub fn without_secrets(directory: &Path, catalog: &Catalog, resets_removed: bool) -> Result<Self> {
+        let before = directory::read_plan(&directory.join(git::APPLIED), catalog)?;
+        let (plan, now) = (directory::read_plan(directory, catalog)?, Timestamp::now());
+        let mut secrets = Secrets::generate(&before, now)?;
+        let current = issue::configs(&before, &secrets, 1, now)?;
+        let current = current.into_iter().map(|config| (config.header.machine.clone(), config)).collect();
+        refuse_impossible(&plan, &current)?;
+        secrets.complete(&plan)?;
+        Self::new(&plan, &current, &new_configs(&plan, &secrets, &current, false, now)?, resets_removed)
+    }
+
+    /// Whether the machines are all that were in the cluster before, and stay.
+    pub fn are_all(&self, machines: &[MachineName]) -> bool {
+        machines.len() > 1 && self.staying.iter().all(|name| machines.contains(name))
+    }
+}
+
+pub(super) fn refuse_impossible(plan: &Plan, current: &Configs) -> Result<()> {
+    let objections = objections(plan, current);
+    ensure!(
+        objections.is_empty(),
+        "the changes of cluster.toml cannot be applied:\n  {}",
+        objections.join("\n  ")
+    );
+    Ok(())
+}

@@ -1,0 +1,44 @@
+//! Asks machines whether they trust a new signing key, before it signs any config.
+
+use std::fs;
+
+use anyhow::{Context as _, Result, ensure};
+use node_api::Verb;
+use node_api::reply::{Config, ConfigChange};
+use trust::envelope;
+
+use super::Cluster;
+use crate::cluster::directory;
+use crate::node::ApiRequest;
+
+impl Cluster<'_> {
+    /// Offers machines the config that they run, with the new signature. They check it, and change nothing.
+    pub(super) async fn check_signer(&self) -> Result<()> {
+        let key = [self.key.public().context("reading the public half of the signing key")?];
+        let (mut unknown, mut confirmed) = (0, 0);
+        for (name, own) in &self.current {
+            let path = directory::config_path(&self.directory, name);
+            let bytes = fs::read(&path).with_context(|| format!("reading {}", path.display()))?;
+            if envelope::verify(&bytes, &key).is_ok() {
+                continue;
+            }
+            unknown += 1;
+            let running = self.ask::<Config>(name, &ApiRequest::new(Verb::Config)).await;
+            if running.is_ok_and(|running| running.serial == own.header.serial) {
+                let config = envelope::verify(&bytes, &[envelope::signer(&bytes)?])?;
+                let sealed = String::from_utf8(self.key.seal(config.payload(), "a new key")?)?;
+                let answer =
+                    self.ask::<ConfigChange>(name, &ApiRequest::new(Verb::Configure).with_text(sealed)).await;
+                answer.with_context(|| {
+                    format!("{name} does not accept the key of --key, so nothing was changed: see docs/security.md")
+                })?;
+                confirmed += 1;
+            }
+        }
+        ensure!(
+            unknown < self.current.len() || confirmed > 0,
+            "another key has signed the configs, and no machine that runs its config answers, so nothing was changed"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,179 @@
+//! The fields of Kubernetes' objects that commands read. The API leaves out fields with their zero value.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use node_api::health::{self, Condition};
+use node_api::reply::Alarm;
+use serde::Deserialize;
+
+macro_rules! objects {
+    ($($item:item)*) => { $(
+        #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        $item
+    )* };
+}
+
+#[derive(Debug, Deserialize)]
+pub struct List<T> {
+    #[serde(default)]
+    pub metadata: ListMetadata,
+    pub items: Vec<T>,
+}
+
+objects! {
+    pub struct ListMetadata {
+        /// Empty on the last page.
+        #[serde(rename = "continue")]
+        pub next_page: String,
+    }
+
+    /// An object of any kind.
+    pub struct Object {
+        pub metadata: Metadata,
+    }
+
+    pub struct Metadata {
+        pub namespace: String,
+        pub name: String,
+        pub uid: String,
+        pub resource_version: Option<String>,
+        pub creation_timestamp: Option<Timestamp>,
+        pub deletion_timestamp: Option<Timestamp>,
+        pub labels: BTreeMap<String, String>,
+        pub annotations: BTreeMap<String, String>,
+        pub owner_references: Vec<Owner>,
+    }
+
+    pub struct Owner {
+        pub kind: String,
+        pub name: String,
+        pub controller: bool,
+    }
+
+    pub struct Node {
+        pub metadata: Metadata,
+        pub spec: NodeSpec,
+        pub status: NodeStatus,
+    }
+
+    pub struct NodeSpec {
+        pub unschedulable: bool,
+        pub taints: Vec<Taint>,
+    }
+
+    pub struct Taint {
+        pub key: String,
+    }
+
+    pub struct NodeStatus {
+        pub conditions: Vec<Condition>,
+        pub node_info: NodeInfo,
+    }
+
+    pub struct NodeInfo {
+        pub kubelet_version: String,
+    }
+
+    pub struct Lease {
+        pub metadata: Metadata,
+        pub spec: LeaseSpec,
+    }
+
+    pub struct LeaseSpec {
+        pub holder_identity: Option<String>,
+        pub renew_time: Option<String>,
+    }
+
+    pub struct Pod {
+        pub metadata: Metadata,
+        pub spec: PodSpec,
+        pub status: PodStatus,
+    }
+
+    pub struct PodSpec {
+        pub node_name: Option<String>,
+    }
+
+    pub struct PodStatus {
+        pub phase: String,
+        pub reason: String,
+        pub message: String,
+        pub conditions: Vec<Condition>,
+        pub init_container_statuses: Vec<ContainerStatus>,
+        pub container_statuses: Vec<ContainerStatus>,
+    }
+
+    pub struct ContainerStatus {
+        pub name: String,
+        pub ready: bool,
+        pub started: Option<bool>,
+        pub state: ContainerState,
+        pub last_state: ContainerState,
+    }
+
+    pub struct ContainerState {
+        pub waiting: Option<StateDetails>,
+        pub running: Option<StateDetails>,
+        pub terminated: Option<StateDetails>,
+    }
+
+    pub struct StateDetails {
+        pub reason: String,
+        pub message: String,
+        pub exit_code: i32,
+    }
+
+    /// A Deployment, StatefulSet, DaemonSet or Job.
+    pub struct Workload {
+        pub metadata: Metadata,
+        pub spec: WorkloadSpec,
+        pub status: WorkloadStatus,
+    }
+
+    pub struct WorkloadSpec {
+        pub replicas: Option<u64>,
+    }
+
+    pub struct WorkloadStatus {
+        pub ready_replicas: u64,
+        pub desired_number_scheduled: u64,
+        pub number_ready: u64,
+        pub active: u64,
+        pub ready: u64,
+        pub succeeded: u64,
+        pub conditions: Vec<Condition>,
+    }
+}
+
+impl Node {
+    pub fn check_ready(&self) -> Result<(), String> {
+        health::check_ready(&self.status.conditions)
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.check_ready().is_ok()
+    }
+
+    /// Every condition but `Ready` is a problem if it is true.
+    pub fn alarms(&self) -> Vec<Alarm> {
+        let alarm = |Condition { kind, status, message }: &Condition| {
+            let text = match (kind.as_str(), status.as_str()) {
+                ("Ready", _) => self.check_ready().err()?,
+                (kind, "True") => format!(
+                    "the Node has {kind}{}",
+                    message.as_ref().map(|it| format!(": {it}")).unwrap_or_default()
+                ),
+                _ => return None,
+            };
+            Some(Alarm { service: "kubelet".to_owned(), text })
+        };
+        self.status.conditions.iter().filter_map(alarm).collect()
+    }
+}
+
+#[cfg(test)]
+pub(crate) fn of<T: serde::de::DeserializeOwned>(value: &serde_json::Value) -> T {
+    T::deserialize(value).unwrap()
+}

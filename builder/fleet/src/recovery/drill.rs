@@ -1,0 +1,164 @@
+//! Restores a snapshot on a throwaway cluster, and reads all its objects.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use ipnet::Ipv4Net;
+use machine_config::Part;
+use node_api::Verb;
+use node_api::reply::Accepted;
+use progress::{Amount, Outcome};
+use serde::{Deserialize, Serialize};
+
+use super::Recovery;
+use crate::cluster::Plan;
+use crate::kubernetes::Kubernetes;
+use crate::node::ApiRequest;
+
+/// They would change the objects before they are read, or start pods.
+const WRITERS: [&str; 4] = ["kubelet", "kube-scheduler", "kube-controller-manager", "cluster"];
+/// Subnets for the machines. Those of pods and Services cover two at most.
+const SUBNETS: [[u8; 3]; 3] = [[10, 77, 0], [172, 30, 77], [192, 168, 77]];
+
+/// The objects of a snapshot.
+#[derive(Debug, Default, Serialize)]
+pub struct Contents {
+    /// Their number by resource, such as `deployments.apps`.
+    pub objects: BTreeMap<String, usize>,
+    /// Custom resources that only a webhook in a pod can convert.
+    pub unread: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Groups {
+    groups: Vec<Group>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Group {
+    name: String,
+    preferred_version: Version,
+}
+
+#[derive(Deserialize)]
+struct Version {
+    version: String,
+}
+
+#[derive(Deserialize)]
+struct Resources {
+    resources: Vec<Resource>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Resource {
+    name: String,
+    /// Absent if etcd does not store the resource.
+    storage_version_hash: Option<String>,
+}
+
+/// The description of a cluster of two machines that can serve the objects of `real`.
+pub fn description(real: &Plan) -> Result<String> {
+    let (pods, services, domain) = (real.network.pods, real.network.services, &real.network.domain);
+    let is_free = |[a, b, c]: &[u8; 3]| {
+        let subnet = Ipv4Net::new_assert([*a, *b, *c, 0].into(), 24);
+        [pods, services].iter().all(|used| !used.contains(&subnet) && !subnet.contains(used))
+    };
+    let [a, b, c] = SUBNETS.into_iter().find(is_free).context("finding a subnet for the lab")?;
+    let net = format!("{a}.{b}.{c}");
+    Ok(format!(
+        r#"name = "etcd-verify"
+etcd = {{ quota = "8 GiB" }}
+machine = [
+    {{ name = "verify-etcd", role = "etcd", address = "{net}.11" }},
+    {{ name = "verify-api", role = "control-plane", address = "{net}.12" }},
+]
+
+[network]
+machines = "{net}.0/24"
+gateway = "{net}.1"
+resolvers = ["{net}.1"]
+time-servers = ["{net}.1"]
+pods = "{pods}"
+services = "{services}"
+domain = "{domain}"
+"#
+    ))
+}
+
+impl Recovery<'_> {
+    /// Only for the cluster of [`description`], because it stops the controllers.
+    pub async fn drill(&self, snapshot: &Path) -> Result<Contents> {
+        let api = self.fleet.api.as_ref().context("the lab has no Kubernetes API")?;
+        let planes = self.fleet.with_parts(&[Part::ControlPlane]);
+        for service in WRITERS {
+            for (_, reply) in
+                self.send::<Accepted>(&planes, &ApiRequest::for_service(Verb::Stop, service)).await
+            {
+                reply.with_context(|| format!("stopping {service}"))?;
+            }
+        }
+        self.replace_data(snapshot).await?;
+        let task = self.fleet.progress.task("read", "all objects", Amount::Unknown);
+        let hint =
+            "the API server cannot read the snapshot: is it of this cluster, and not of a newer Kubernetes?";
+        self.restart_api().await.context(hint)?;
+        let contents = read_all(api).await?;
+        ensure!(contents.objects.contains_key("namespaces"), "the snapshot has no objects of Kubernetes");
+        task.finish(Outcome::Done(String::new()));
+        Ok(contents)
+    }
+}
+
+async fn read_all(api: &Kubernetes) -> Result<Contents> {
+    let Groups { groups } = api.read("/apis").await?;
+    let core = Group { name: String::new(), preferred_version: Version { version: "v1".to_owned() } };
+    let mut contents = Contents::default();
+    for Group { name: group, preferred_version: Version { version } } in [core].into_iter().chain(groups) {
+        // A pod serves this group, as that of metrics.
+        let service =
+            api.get(&format!("/apis/apiregistration.k8s.io/v1/apiservices/{version}.{group}")).await;
+        if service.is_ok_and(|service| service["spec"]["service"].is_object()) {
+            continue;
+        }
+        let path =
+            if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };
+        let Resources { resources } = api.read(&path).await?;
+        for Resource { name, .. } in resources.into_iter().filter(|it| it.storage_version_hash.is_some()) {
+            let full = format!("{name}.{group}").trim_end_matches('.').to_owned();
+            if needs_webhook(api, &full).await {
+                contents.unread.push(full);
+                continue;
+            }
+            let count =
+                api.count(&format!("{path}/{name}")).await.with_context(|| format!("reading {full}"))?;
+            contents.objects.extend((count > 0).then_some((full, count)));
+        }
+    }
+    Ok(contents)
+}
+
+async fn needs_webhook(api: &Kubernetes, resource: &str) -> bool {
+    let definition =
+        api.get(&format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{resource}")).await;
+    definition.is_ok_and(|definition| definition["spec"]["conversion"]["strategy"] == "Webhook")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::description::{demo, parse_shipped};
+
+    #[test]
+    fn the_labs_machines_avoid_the_subnets_of_the_real_cluster() {
+        let mut real = demo();
+        real.network.pods = "10.64.0.0/10".parse().unwrap();
+        real.network.services = "172.30.0.0/16".parse().unwrap();
+        let lab = parse_shipped(&description(&real).unwrap()).unwrap();
+        assert_eq!(lab.network.machines.to_string(), "192.168.77.0/24");
+        assert_eq!(lab.network.services, real.network.services);
+    }
+}
