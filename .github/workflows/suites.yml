@@ -21,6 +21,7 @@ jobs:
           - changes
           - cluster
           - conformance
+          - disasters
           - docs
           - earlier-releases
           - failover
@@ -30,6 +31,7 @@ jobs:
           - networks
           - release
           - rolling-upgrades
+          - trials
     uses: ./.github/workflows/xtask.yml
     with:
       arguments: test --suite ${{ matrix.suite }}

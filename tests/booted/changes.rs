@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use crate::cluster::TIMEOUT;
 use crate::life::{change, describe};
 use crate::own_objects::{self, FILE};
-use crate::shared;
 use crate::upgrade::{self, Keys, text};
+use crate::{shared, two_clones};
 
 const SINGLE: &str = include_str!("../../profiles/examples/single.toml");
 const OBJECTS: &str = include_str!("changes.yaml");
@@ -36,9 +36,11 @@ pub fn trials() -> Vec<Trial> {
         trial("a_refused_object_is_reported_and_changes_no_other_one", refused_object),
         trial("an_older_copy_of_the_directory_is_refused", older_copy),
         trial("one_eviction_limit_keeps_the_others", eviction),
-        trial("apply_fails_when_containerd_cannot_serve_the_kubelet", missing_runtime),
+        trial("a_key_that_machines_do_not_trust_signs_nothing", wrong_key),
+        trial("a_snapshot_restores_after_all_cas_were_replaced", after_new_cas),
         trial("a_snapshot_restores_after_the_key_of_its_secrets_was_replaced", restored),
         shared::alone("changes::the_signing_key_is_replaced_as_the_docs_say", signing_key),
+        shared::alone("changes::two_clones_follow_the_docs_on_git", two_clones::test),
     ]
 }
 
@@ -175,16 +177,35 @@ fn eviction(cluster: &Cluster) -> Result<()> {
     })
 }
 
-fn missing_runtime(cluster: &Cluster) -> Result<()> {
-    let before = description(cluster)?;
-    let section = "[config.containerd.plugins.'io.containerd.cri.v1.runtime'.containerd]";
-    describe(cluster, &format!("{before}\n{section}\ndefault_runtime_name = 'crun'\n"))?;
-    let output = cli::attempt(["cluster", "apply", &text(&cluster.files())])?;
-    describe(cluster, &before)?;
-    change(cluster, &["apply"])?;
-    let printed = String::from_utf8_lossy(&output.stdout);
-    ensure!(!output.status.success() && printed.contains("waiting for containerd"), "{printed}");
-    cluster.node_ready("s1", TIMEOUT).map(drop)
+fn wrong_key(cluster: &Cluster) -> Result<()> {
+    let keys = tempfile::tempdir()?;
+    let other = Keys::of(&[&text(&keys.path().join("keys"))])?;
+    let config = || fs::read(cluster.files().join("machines/s1.slipway"));
+    let before = config()?;
+    let printed = refusal(change(cluster, &["renew", "--key", &other.secret]))?;
+    ensure!(printed.contains("s1 does not accept the key") && config()? == before, "{printed}");
+    Ok(())
+}
+
+fn after_new_cas(cluster: &Cluster) -> Result<()> {
+    let (client, snapshot) = (Client::admin(&cluster.files()), text(&cluster.files().join("old-cas.db")));
+    cluster.kubectl(&["create", "secret", "generic", "older", "--from-literal=text=marker"])?;
+    client.text(&["etcd", "snapshot", &snapshot])?;
+    change(cluster, &["rotate", "ca"])?;
+    // Skips the seven minutes for pods.
+    let secrets = cluster.files().join("secrets.toml");
+    let mut table: toml::Table = fs::read_to_string(&secrets)?.parse()?;
+    table.remove("pods-need-old-cas-until");
+    fs::write(&secrets, table.to_string())?;
+    change(cluster, &["rotate", "ca"])?;
+    change(cluster, &["rotate", "service-account", "--now"])?;
+    client.text(&["etcd", "restore", &snapshot])?;
+    ensure!(cluster.get(&["secret", "older"])?["data"]["text"] == "bWFya2Vy", "the Secret has changed");
+    // Its pod needs the new CA and a new token.
+    cluster.kubectl(&["rollout", "restart", "deployment/coredns", "--namespace=kube-system"])?;
+    cluster
+        .kubectl(&["rollout", "status", "deployment/coredns", "--namespace=kube-system", "--timeout=5m"])
+        .map(drop)
 }
 
 fn restored(cluster: &Cluster) -> Result<()> {
@@ -202,6 +223,12 @@ fn restored(cluster: &Cluster) -> Result<()> {
     newer.restore(cluster)?;
     ensure!(printed?.contains("a key for Secrets that secrets.toml lacks"), "the old key came back");
 
+    let verify = ["etcd", "verify", &snapshot, "--driver", &cli::driver(), "--json"];
+    let contents: Value = serde_json::from_str(client.text(&verify)?.lines().last().unwrap_or_default())?;
+    let objects = &contents["objects"];
+    ensure!(objects["secrets"].as_u64() >= Some(1) && objects["databases.test.example"] == 1, "{contents}");
+    ensure!(objects["nodes"].as_u64() >= Some(1) && cluster.get(&["secret", "kept"]).is_err(), "{contents}");
+
     client.text(&["etcd", "restore", &snapshot])?;
     // `marker` in base64.
     ensure!(cluster.get(&["secret", "kept"])?["data"]["text"] == "bWFya2Vy", "the Secret has changed");
@@ -217,8 +244,10 @@ fn restored(cluster: &Cluster) -> Result<()> {
     table["encryption-key"].as_array_mut().context("there is only one key")?.truncate(1);
     fs::write(&secrets, table.to_string())?;
     change(cluster, &["apply"])?;
-    let printed = refusal(client.text(&["etcd", "restore", &snapshot]))?;
-    ensure!(printed.contains("need key 1, which s1 does not have"), "{printed}");
+    for command in [&["etcd", "restore", &snapshot][..], &verify] {
+        let printed = refusal(client.text(command))?;
+        ensure!(printed.contains("need key 1"), "{printed}");
+    }
     Ok(())
 }
 

@@ -89,7 +89,7 @@ pub fn trials() -> Vec<Trial> {
 }
 
 /// Cuts the machine's power and replaces its disk by a blank one.
-fn wipe(cluster: &Cluster, name: &str) -> Result<()> {
+pub fn wipe(cluster: &Cluster, name: &str) -> Result<()> {
     cluster.power("kill", name)?;
     // The machine writes to its disk until its process has ended.
     cluster.wait_until_off(name, TIMEOUT)?;
@@ -116,7 +116,7 @@ pub fn members_ready(client: &Client, members: &[&str]) -> Result<()> {
     })
 }
 
-fn create(cluster: &Cluster, name: &str) -> Result<()> {
+pub fn create(cluster: &Cluster, name: &str) -> Result<()> {
     wait::until(&format!("ConfigMap {name} is created"), TIMEOUT, || {
         // A request that has timed out may have succeeded.
         if exists(cluster, name)? {
@@ -127,7 +127,7 @@ fn create(cluster: &Cluster, name: &str) -> Result<()> {
     })
 }
 
-fn exists(cluster: &Cluster, name: &str) -> Result<bool> {
+pub fn exists(cluster: &Cluster, name: &str) -> Result<bool> {
     let found = cluster.kubectl(&["get", "configmap", name, "--ignore-not-found", "--output", "name"])?;
     Ok(!found.trim().is_empty())
 }

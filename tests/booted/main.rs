@@ -7,6 +7,7 @@ mod changes;
 mod cluster;
 mod company;
 mod dashboard;
+mod disasters;
 mod docs;
 mod earlier_release;
 mod etcd;
@@ -34,6 +35,8 @@ mod sites;
 mod stacked;
 mod system;
 mod three;
+mod trials;
+mod two_clones;
 mod upgrade;
 mod user_data;
 mod volumes;
@@ -86,6 +89,8 @@ fn main() -> ExitCode {
             rolling_upgrade::trials(),
             life::trials(),
             changes::trials(),
+            trials::trials(),
+            disasters::trials(),
             volumes::trials(),
             addons_services::trials(),
             workloads::trials(),

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::Cluster;
@@ -108,7 +108,13 @@ pub fn longest_gap(done: &AtomicBool, request: impl Fn(u32) -> Result<()> + Sync
     });
     let mut times: Vec<Instant> = successes.try_iter().chain([start, end]).collect();
     times.sort_unstable();
-    times.array_windows().map(|[before, after]| *after - *before).max().unwrap_or_default()
+    let gaps = times.array_windows().map(|[before, after]| (*after - *before, *before));
+    // To compare with the logs of machines.
+    for (gap, before) in gaps.clone().filter(|(gap, _)| *gap > GAP_MAX) {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        println!("no answer for {gap:.1?} from Unix time {}", (now - before.elapsed()).as_secs());
+    }
+    gaps.map(|(gap, _)| gap).max().unwrap_or_default()
 }
 
 /// `kubectl proxy`, which adds the admin's certificate to requests.

@@ -14,7 +14,7 @@ use libtest_mimic::Trial;
 
 use crate::outage::{Gaps, Proxy, longest_gap};
 use crate::upgrade::{add_broken_service, change_profile, copy_checkout};
-use crate::{postgres, shared};
+use crate::{postgres, shared, three};
 
 const ROLES: [&str; 4] = ["lb", "etcd", "control-plane", "worker"];
 const NODES: [&str; 5] = ["cp1", "cp2", "cp3", "w1", "w2"];
@@ -38,6 +38,8 @@ spec:
           image: slipway.local/http-echo:1
           imagePullPolicy: Never
           ports: [{ containerPort: 8080 }]
+          # Without a request, the pod gets no CPU time while the pods of a drained Node start beside it.
+          resources: { requests: { cpu: 200m } }
           readinessProbe: { httpGet: { port: 8080 } }
           # The API server still sends requests until it knows that the pod stops.
           lifecycle: { preStop: { sleep: { seconds: 2 } } }
@@ -72,6 +74,10 @@ pub fn trials() -> Vec<Trial> {
         trial("an_interrupted_upgrade_is_completed_while_clients_read_and_write", upgraded),
         trial("an_upgrade_stops_at_the_first_worker_that_goes_back", stopped),
         trial("a_cluster_goes_from_kubernetes_1_36_to_1_37", new_kubernetes),
+        shared::alone(
+            "rolling_upgrade::three_machines_for_everything_are_upgraded_under_load",
+            three_machines,
+        ),
     ]
 }
 
@@ -79,18 +85,24 @@ fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// Boots the cluster from disk images.
 fn boot() -> Result<Scene> {
     let directory = tempfile::tempdir().context("creating a directory for images")?;
-    let images = text(&directory.path().join("images"));
-    let options = ["--artifact", "disk", "--component", "kernel-um", "--component", "kubectl"];
-    let updates = build(Path::new(&images), &ROLES, &options)?;
-    let options = ["--driver", "uml", "--boot", "disk", "--images", &images, "--timeout", "1200"];
-    let cluster = Cluster::boot_with(include_str!("../../profiles/examples/ha.toml"), &options)?;
-    cluster.apply(WEB)?;
-    cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=5m"])?;
+    let (cluster, updates) =
+        boot_from_disks(directory.path(), include_str!("../../profiles/examples/ha.toml"), &ROLES)?;
     postgres::start(&cluster)?;
     Ok(Scene { cluster, directory, current: RefCell::new(updates) })
+}
+
+/// Returns a cluster with the pods of [`WEB`], and the updates to its version.
+fn boot_from_disks(directory: &Path, description: &str, roles: &[&str]) -> Result<(Cluster, Vec<PathBuf>)> {
+    let images = text(&directory.join("images"));
+    let options = ["--artifact", "disk", "--component", "kernel-um", "--component", "kubectl"];
+    let updates = build(Path::new(&images), roles, &options)?;
+    let options = ["--driver", "uml", "--boot", "disk", "--images", &images, "--timeout", "1200"];
+    let cluster = Cluster::boot_with(description, &options)?;
+    cluster.apply(WEB)?;
+    cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=5m"])?;
+    Ok((cluster, updates))
 }
 
 /// Builds updates for `roles` from a changed copy of the checkout.
@@ -119,22 +131,42 @@ fn upgrade(cluster: &Cluster, updates: &[PathBuf]) -> Vec<String> {
 }
 
 fn upgraded(Scene { cluster, directory, current }: &Scene) -> Result<()> {
-    let updates = updates(directory.path(), "second", &ROLES, |checkout| {
-        change_profile(checkout, "services/update.toml", "TRIAL_MINUTES = \"10\"", "TRIAL_MINUTES = \"9\"")
-    })?;
+    let updates = updates(directory.path(), "second", &ROLES, another_version)?;
     let arguments = upgrade(cluster, &updates);
+    under_load(cluster, || {
+        upgrade_one(cluster, &updates[3])?;
+        interrupt(cluster, &arguments)?;
+        // Waits until the lock of the killed command ends.
+        println!("{}", cli::run(&arguments)?);
+        // Before the gaps are judged: the next tests need it in any case.
+        current.replace(updates.clone());
+        Ok(())
+    })?;
+    wait::until("the database is back", TIMEOUT, || postgres::has_its_row(cluster))?;
+    let again = cli::run(&arguments)?;
+    ensure!(again.is_empty(), "a second upgrade prints {again}");
+    all_schedulable(cluster)
+}
+
+fn three_machines() -> Result<()> {
+    let directory = tempfile::tempdir().context("creating a directory for images")?;
+    let cluster = boot_from_disks(directory.path(), &three::description(), &["single"])?.0;
+    let updates = updates(directory.path(), "second", &["single"], another_version)?;
+    under_load(&cluster, || cli::run(upgrade(&cluster, &updates)).map(|printed| println!("{printed}")))?;
+    three::healthy(&cluster)
+}
+
+fn another_version(checkout: &Path) -> Result<()> {
+    change_profile(checkout, "services/update.toml", "TRIAL_MINUTES = \"10\"", "TRIAL_MINUTES = \"9\"")
+}
+
+/// Fails if clients of the API or of a Service notice the upgrade.
+fn under_load(cluster: &Cluster, upgrade: impl FnOnce() -> Result<()>) -> Result<()> {
     let proxy = Proxy::start(cluster)?;
     let done = AtomicBool::new(false);
     let (gaps, pods) = std::thread::scope(|scope| {
         let pods = scope.spawn(|| longest_gap(&done, |_| proxy.request("GET", SERVICE, "")));
-        let gaps = Gaps::during(cluster, || {
-            upgrade_one(cluster, &updates[3])?;
-            interrupt(cluster, &arguments)?;
-            // Waits until the lock of the killed command ends.
-            let printed = cli::run(&arguments)?;
-            println!("{printed}");
-            Ok(())
-        });
+        let gaps = Gaps::during(cluster, upgrade);
         done.store(true, Ordering::Relaxed);
         (gaps, pods.join().unwrap_or(Duration::MAX))
     });
@@ -142,11 +174,7 @@ fn upgraded(Scene { cluster, directory, current }: &Scene) -> Result<()> {
     let gaps = gaps?;
     gaps.check("the cluster was upgraded")?;
     ensure!(pods < gaps.limit(), "the pods did not answer for {pods:?}");
-    wait::until("the database is back", TIMEOUT, || postgres::has_its_row(cluster))?;
-    let again = cli::run(&arguments)?;
-    ensure!(again.is_empty(), "a second upgrade prints {again}");
-    current.replace(updates);
-    all_schedulable(cluster)
+    Ok(())
 }
 
 /// Upgrades a single worker.
@@ -177,15 +205,10 @@ fn refuse_others(cluster: &Cluster, arguments: &[String]) -> Result<()> {
         Ok(())
     })?;
     for machines in ["--node=w2", "--all"] {
-        // `--all` first offers the update to each machine, and a machine that is busy with it refuses by itself.
-        let second = wait::until("a second command gets to the lock", TIMEOUT, || {
-            let second =
-                cli::attempt(arguments.iter().map(|word| if word == "--all" { machines } else { word }))?;
-            let printed = String::from_utf8_lossy(&second.stderr).into_owned();
-            ensure!(second.status.success() || printed.contains(" is changing "), "it prints {printed}");
-            Ok(second)
-        })?;
-        ensure!(!second.status.success(), "a second command with {machines} is not refused");
+        let second =
+            cli::attempt(arguments.iter().map(|word| if word == "--all" { machines } else { word }))?;
+        let printed = String::from_utf8_lossy(&second.stderr);
+        ensure!(!second.status.success() && printed.contains(" is changing "), "with {machines}: {printed}");
     }
     Ok(())
 }

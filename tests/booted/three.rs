@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use e2e::api::Client;
-use e2e::cli;
 use e2e::cluster::Cluster;
+use e2e::{cli, wait};
 use libtest_mimic::Trial;
 
 use crate::etcd::members_ready;
-use crate::ha::{machine_up, owner_among};
+use crate::ha::owner_among;
 use crate::outage::Gaps;
 use crate::shared;
 
-const MACHINES: [&str; 3] = ["s1", "s2", "s3"];
+const THREE: &str = include_str!("../../profiles/examples/three.toml");
+pub const MACHINES: [&str; 3] = ["s1", "s2", "s3"];
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub fn trial() -> Trial {
@@ -21,8 +22,7 @@ pub fn trial() -> Trial {
 }
 
 fn test() -> Result<()> {
-    let description = include_str!("../../profiles/examples/three.toml");
-    let cluster = Cluster::boot_with(description, &["--driver", &cli::driver(), "--timeout", "900"])?;
+    let cluster = Cluster::boot_with(THREE, &["--driver", &cli::driver(), "--timeout", "900"])?;
     let client = Client::admin(&cluster.files());
     let service =
         |order: &str, machine: &str| client.reply(machine, &["services", order, "kube-apiserver"]).map(drop);
@@ -31,12 +31,12 @@ fn test() -> Result<()> {
     Gaps::during(&cluster, || service("stop", lost))?.check("an API server stopped")?;
     ensure!(owner_among(&cluster, &MACHINES)? != lost, "{lost} has no API server, but the address");
     service("start", lost)?;
-    healthy(&cluster, &client)?;
+    healthy(&cluster)?;
 
     let lost = owner_among(&cluster, &MACHINES)?;
     Gaps::during(&cluster, || cluster.fault(lost, &["pause"]))?.check("a machine hung")?;
     cluster.fault(lost, &["--clear"])?;
-    healthy(&cluster, &client)?;
+    healthy(&cluster)?;
 
     let lost = owner_among(&cluster, &MACHINES)?;
     Gaps::during(&cluster, || cluster.power("kill", lost))?.check("a machine lost its power")?;
@@ -49,13 +49,31 @@ fn test() -> Result<()> {
         );
     }
     cluster.power("start", lost)?;
-    healthy(&cluster, &client)
+    healthy(&cluster)
 }
 
-fn healthy(cluster: &Cluster, client: &Client) -> Result<()> {
-    members_ready(client, &MACHINES)?;
+/// Without the add-on that takes the most CPU time.
+pub fn description() -> String {
+    THREE.replace("metrics-server = true", "")
+}
+
+pub fn boot() -> Result<Cluster> {
+    Cluster::boot_with(&description(), &["--driver", &cli::driver(), "--timeout", "900"])
+}
+
+/// Waits until etcd has all members, and all services and Nodes are ready.
+pub fn healthy(cluster: &Cluster) -> Result<()> {
+    let client = Client::admin(&cluster.files());
+    members_ready(&client, &MACHINES)?;
     for machine in MACHINES {
-        machine_up(cluster, machine)?;
+        wait::until(&format!("all services of {machine} are ready"), TIMEOUT, || {
+            let status = client.reply(machine, &["status"])?;
+            ensure!(
+                status["stage"] == "up" && status["services_good"] == status["services_wanted"],
+                "{status}"
+            );
+            Ok(())
+        })?;
         cluster.node_ready(machine, TIMEOUT)?;
     }
     Ok(())
