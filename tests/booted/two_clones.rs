@@ -19,7 +19,7 @@ struct Team {
     homes: tempfile::TempDir,
 }
 
-/// `XDG_CONFIG_HOME` or `XDG_STATE_HOME` of the user who runs the tests.
+/// `XDG_CONFIG_HOME` or `XDG_STATE_HOME` of the real user.
 fn own(variable: &str, default: &str) -> PathBuf {
     let default = || std::env::home_dir().unwrap_or_default().join(default);
     std::env::var_os(variable).map_or_else(default, PathBuf::from)
@@ -90,7 +90,7 @@ impl Team {
 pub fn test() -> Result<()> {
     let team = Team::start()?;
     let mut printed = String::new();
-    // The first line of each block names the people who run it.
+    // The first line of each block names its users.
     for block in PAGE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()) {
         let first = block.lines().next().unwrap_or_default();
         for person in ["Bob", "Ann", "CI"].into_iter().filter(|person| first.contains(person)) {

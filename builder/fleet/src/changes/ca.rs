@@ -41,18 +41,24 @@ impl Cluster<'_> {
                 Some(Step::Trust) => return self.pause(),
                 Some(Step::Drop) => {
                     self.around.progress.note("the cluster trusts only the new CAs");
-                    return directory::write_secrets(&self.directory, &self.secrets);
+                    return self.write_step();
                 }
                 _ => {}
             }
         }
     }
 
+    /// Stores a step that changes no config.
+    fn write_step(&self) -> Result<()> {
+        directory::write_secrets(&self.directory, &self.secrets)?;
+        self.save_for_git()
+    }
+
     fn pause(&mut self) -> Result<()> {
         let until =
             Timestamp::now().checked_add(PODS_UPDATE).context("calculating when pods trust the new CAs")?;
         self.secrets.pods_need_old_cas_until = Some(until);
-        directory::write_secrets(&self.directory, &self.secrets)?;
+        self.write_step()?;
         self.write_admin()?;
         self.around.progress.note(
             "the cluster trusts the old and the new CAs. Give other people and programs new credentials, restart pods that \

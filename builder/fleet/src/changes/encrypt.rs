@@ -16,7 +16,7 @@ pub struct Encryption<'a> {
 }
 
 impl Cluster<'_> {
-    /// Returns the operators who can decrypt the directory afterwards.
+    /// Returns the keys that decrypt the directory afterwards.
     pub fn encrypt(&mut self, change: &Encryption<'_>) -> Result<Recipients> {
         let applied = self.directory.join(git::APPLIED);
         let is_first = !applied.exists();
