@@ -152,7 +152,7 @@ fn install(go: &LockedGo, download: &Path, writer: EntryWriter, hint: &str) -> a
     Ok(())
 }
 
-/// Downloads the modules in a go.mod. Works on copies, because Go would write to the files in the profile.
+/// Downloads the modules in a go.mod.
 ///
 /// `from` is a directory that takes the place of the user's module proxy.
 pub fn fetch_modules(
@@ -162,11 +162,46 @@ pub fn fetch_modules(
     files: &[(&str, PathBuf); 2],
     from: Option<&Path>,
 ) -> anyhow::Result<()> {
+    let go = command(&goroot.join("bin/go"), &store.go_modules());
+    go_mod(go, "download", store, module, files, from)
+}
+
+/// The `.mod` files that Go reads for a go.mod, by their path in the store's [`downloads`].
+///
+/// The store may have more of those in go.sum, from other modules. Only an empty cache shows which ones Go needs.
+pub(crate) fn graph_files(
+    store: &Store,
+    goroot: &Path,
+    module: &Path,
+    module_files: &[(&str, PathBuf); 2],
+) -> anyhow::Result<Vec<PathBuf>> {
+    let cache = tempfile::tempdir_in(store.root().join("tmp")).context("creating a scratch directory")?;
+    let go = command(&goroot.join("bin/go"), cache.path());
+    go_mod(go, "graph", store, module, module_files, Some(&downloads(&store.go_modules())))?;
+    let downloads = downloads(cache.path());
+    let read = if downloads.exists() { files(&downloads)? } else { Vec::new() };
+    let read = read.iter().filter(|path| path.extension() == Some(OsStr::new("mod")));
+    read.map(|path| Ok(path.strip_prefix(&downloads)?.to_owned())).collect()
+}
+
+/// The part of a module cache with the layout of a module proxy.
+pub(crate) fn downloads(cache: &Path) -> PathBuf {
+    cache.join("cache/download")
+}
+
+/// Runs `go mod` on copies, because Go would write to the files in the profile.
+fn go_mod(
+    mut go: Command,
+    verb: &str,
+    store: &Store,
+    module: &Path,
+    files: &[(&str, PathBuf); 2],
+    from: Option<&Path>,
+) -> anyhow::Result<()> {
     let scratch = tempfile::tempdir_in(store.root().join("tmp")).context("creating a scratch directory")?;
     for (name, from) in files {
         fs::copy(from, scratch.path().join(name)).with_context(|| format!("reading {}", from.display()))?;
     }
-    let mut go = command(&goroot.join("bin/go"), &store.go_modules());
     if let Some(directory) = from {
         let url = reqwest::Url::from_directory_path(directory).ok();
         let url = url.with_context(|| format!("making a URL of {}", directory.display()))?;
@@ -174,16 +209,16 @@ pub fn fetch_modules(
         go.env("GOPROXY", url.as_str().replace(',', "%2C").replace('|', "%7C")).env("GONOPROXY", "none");
     }
     let output = go
-        .args(["mod", "download", "-modfile"])
+        .args(["mod", verb, "-modfile"])
         .arg(scratch.path().join("go.mod"))
         // go.sum has all checksums.
         .env("GOSUMDB", "off")
         .current_dir(module)
         .stdin(Stdio::null())
         .output()
-        .with_context(|| format!("running the Go toolchain in {}", goroot.display()))?;
+        .with_context(|| format!("running {}", go.get_program().display()))?;
     if !output.status.success() {
-        bail!("go mod download for {}: {}", module.display(), String::from_utf8_lossy(&output.stderr).trim());
+        bail!("go mod {verb} for {}: {}", module.display(), String::from_utf8_lossy(&output.stderr).trim());
     }
     let text = |path: &Path| fs::read(path).with_context(|| format!("reading {}", path.display()));
     let [(_, go_mod), (_, go_sum)] = files;

@@ -20,33 +20,28 @@ pub(super) struct Module {
 }
 
 impl Module {
-    /// The files that a module proxy serves for this module, by their path there. Go needs only some of the `.mod` files.
-    pub(super) fn proxy_files(&self) -> anyhow::Result<Vec<String>> {
+    /// The files that a module proxy serves for this module, by their path there.
+    pub(super) fn proxy_files(&self, store: &Store, goroot: &Path) -> anyhow::Result<Vec<PathBuf>> {
         let [go_mod, go_sum] = self.files.each_ref().map(|(_, path)| {
             std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
         });
-        Ok(proxy_files(&go_mod?, &go_sum?))
+        let mut files = gomod::graph_files(store, goroot, &self.directory, &self.files)?;
+        files.extend(required_files(&go_mod?, &go_sum?).into_iter().map(PathBuf::from));
+        Ok(files)
     }
 }
 
-fn proxy_files(go_mod: &str, go_sum: &str) -> Vec<String> {
+fn required_files(go_mod: &str, go_sum: &str) -> Vec<String> {
     // go.sum also has the code for the tests of dependencies.
     let words = go_mod.split_whitespace();
     let required: BTreeSet<(&str, &str)> = words.clone().zip(words.skip(1)).collect();
-    let mut files = Vec::new();
-    for line in go_sum.lines() {
+    let modules = go_sum.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
-        let (Some(path), Some(version)) = (words.next(), words.next()) else { continue };
-        let file = |version: &str, extension: &str| escaped(&format!("{path}/@v/{version}.{extension}"));
-        match version.strip_suffix("/go.mod") {
-            Some(version) => files.push(file(version, "mod")),
-            None if required.contains(&(path, version)) => {
-                files.extend([file(version, "info"), file(version, "zip")])
-            }
-            None => {}
-        }
-    }
-    files
+        words.next().zip(words.next())
+    });
+    let files =
+        |(path, version)| ["info", "mod", "zip"].map(|end| escaped(&format!("{path}/@v/{version}.{end}")));
+    modules.filter(|module| required.contains(module)).flat_map(files).collect()
 }
 
 /// Module proxies write `!a` for `A`.
@@ -157,8 +152,7 @@ mod tests {
         let go_mod = "require a.example/Big v0.0.0\nreplace a.example/Big => a.example/Big v1.0.0\n";
         let go_sum = "a.example/Big v1.0.0 h1:a\na.example/Big v1.0.0/go.mod h1:b\n\
                       a.example/test v2.0.0 h1:c\na.example/test v2.0.0/go.mod h1:d\n";
-        let expected =
-            ["!big/@v/v1.0.0.info", "!big/@v/v1.0.0.zip", "!big/@v/v1.0.0.mod", "test/@v/v2.0.0.mod"];
-        assert_eq!(proxy_files(go_mod, go_sum), expected.map(|file| format!("a.example/{file}")));
+        let expected = ["info", "mod", "zip"].map(|end| format!("a.example/!big/@v/v1.0.0.{end}"));
+        assert_eq!(required_files(go_mod, go_sum), expected);
     }
 }

@@ -63,13 +63,10 @@ fn entries(build: &BuildContext, sources: &Sources<'_>) -> Result<BTreeMap<PathB
     for file in gomod::toolchain_files(&goroot)? {
         entries.insert(Path::new(GO_TOOLCHAIN).join(file.strip_prefix(&goroot)?), file);
     }
-    let downloads = store.go_modules().join("cache/download");
+    let downloads = gomod::downloads(&store.go_modules());
     for module in modules.values() {
-        for name in module.proxy_files()? {
-            let file = downloads.join(&name);
-            if !name.ends_with(".mod") || file.is_file() {
-                entries.insert(Path::new(GO_PROXY).join(name), file);
-            }
+        for name in module.proxy_files(store, &goroot)? {
+            entries.insert(Path::new(GO_PROXY).join(&name), downloads.join(name));
         }
     }
     Ok(entries)
