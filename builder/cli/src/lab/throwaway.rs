@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use fleet::cluster::Plan;
 use fleet::node::Site;
 use machine_config::encryption::EncryptionKeys;
@@ -47,7 +47,11 @@ impl Throwaway {
         let (images, key, memory) = (images.clone(), key.clone(), memory.collect());
         let args = up::Args { images, driver: *driver, key, memory, ..up::Args::default() };
         let mut lab = up::boot(&args, &self.description, Some(self.keys), context)?;
-        let outcome = running::site(&lab.record.cluster).and_then(|site| work(&lab.record.cluster, &site));
+        let outcome = running::site(&lab.record.cluster).and_then(|site| {
+            // Otherwise `work` would dial the addresses of the description.
+            ensure!(site != Site::Real, "lab {} has disappeared", lab.name);
+            work(&lab.record.cluster, &site)
+        });
         // The logs of a failed lab are kept.
         lab.record.failure = outcome.as_ref().err().map(|error| format!("{error:#}"));
         lab.record.write(&lab.dir)?;

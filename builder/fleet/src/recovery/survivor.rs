@@ -8,7 +8,8 @@ use progress::{Amount, Outcome};
 
 use super::{READY_WITHIN, Recovery};
 use crate::node::fan_out::Reply;
-use crate::node::{ApiRequest, Connection, Machine};
+use crate::node::{ApiRequest, Machine};
+use crate::rollout::fleet::ask;
 use crate::wait;
 
 /// The member that stays, and the names of the others.
@@ -28,10 +29,8 @@ impl Recovery<'_> {
     /// Returns when the API is ready, and its Secrets can be read.
     pub async fn recover(&self, Survivor { machine, .. }: &Survivor) -> Result<()> {
         let task = self.fleet.progress.task("recover", &machine.name, Amount::Unknown);
-        let ask = async |verb| {
-            let mut connection = Connection::open(&self.fleet.target, machine, self.connect_timeout).await?;
-            connection.document::<Etcd>(&ApiRequest::new(verb)).await
-        };
+        let ask = async |verb| ask::<Etcd>(&self.fleet.target, machine, verb).await;
+        task.message("checking for 30 s that the quorum does not return");
         ask(Verb::EtcdRecover).await.with_context(|| format!("asking {}", machine.name))?;
         task.message("waiting for a quorum");
         wait::until(READY_WITHIN, async || {

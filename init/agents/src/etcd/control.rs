@@ -4,9 +4,12 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 
+use machine_config::Part;
+use machine_config::link::Traffic;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::machine::{self, MachineError};
 use node_common::paths;
 
 const ETCDCTL: &str = "/usr/bin/etcdctl";
@@ -90,6 +93,13 @@ impl Etcdctl {
     pub(super) fn members(&self) -> Result<Vec<Member>, ControlError> {
         self.ask::<Members>(&["member", "list"]).map(|list| list.members)
     }
+}
+
+/// The addresses of the other members that the config names.
+pub(super) fn other_members() -> Result<Vec<Ipv4Addr>, MachineError> {
+    let config = machine::load_plain()?;
+    let others = config.cluster.with_part(Part::Etcd).filter(|other| other.name != config.header.machine);
+    Ok(others.map(|other| other.address_for(Traffic::Etcd)).collect())
 }
 
 /// Runs a program and returns its output. Errors contain `command` instead of all `words`.

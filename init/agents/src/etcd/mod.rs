@@ -8,6 +8,7 @@ mod control;
 mod copies;
 mod decision;
 mod marker;
+mod outcome;
 mod peers;
 mod recover;
 mod removal;

@@ -5,7 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use super::control::{ControlError, Etcdctl, Member, hex, peer_url};
-use super::server::{Outcome, lead, text};
+use super::outcome::{Outcome, text};
+use super::server::lead;
 use super::status;
 
 /// etcd counts a member only after five seconds of connection, and refuses to remove others until then.

@@ -13,6 +13,7 @@ use node_api::reply::{Etcd, EtcdSnapshot};
 use serde::Serialize;
 
 use super::control::{ControlError, Etcdctl, hex};
+use super::outcome::{Outcome, text};
 use super::status::Status;
 use super::{copies, recover, removal, restore, snapshots, status};
 use node_common::etcd::{EtcdRequest, LINE_MAX};
@@ -21,9 +22,6 @@ use node_common::files;
 /// For each read and write.
 const STALLED_WITHIN: Duration = Duration::from_secs(75);
 const CLIENTS_MAX: usize = 8;
-
-/// Errors are texts for the operator.
-pub(super) type Outcome<T> = Result<T, String>;
 
 /// Serves each client in a thread of its own.
 pub(super) fn run(listener: &UnixListener) {
@@ -79,10 +77,6 @@ fn reply<T: Serialize>(mut stream: &UnixStream, outcome: &Outcome<T>) -> io::Res
     let mut line = serde_json::to_vec(outcome)?;
     line.push(b'\n');
     stream.write_all(&line)
-}
-
-pub(super) fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
 }
 
 fn state() -> Etcd {

@@ -1,10 +1,14 @@
 //! The state of this machine's member, and what its alarms mean.
 
+use std::time::Duration;
+
 use node_api::reply::EtcdMember;
 use serde::Deserialize;
 
 use super::control::{ControlError, Etcdctl, Member, hex};
 
+/// A quorum that is away for this time is lost. An election or a restart takes less time.
+pub(super) const QUORUM_PATIENCE: Duration = Duration::from_secs(30);
 /// The alarm for space is only cleared below this share of the quota.
 const FULL_PERCENT: u64 = 90;
 

@@ -6,15 +6,15 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use jiff::Timestamp;
-use machine_config::Part;
-use machine_config::link::Traffic;
 use machine_config::service::Group;
 
-use super::control::{Etcdctl, hex};
+use super::control::{Etcdctl, hex, other_members};
 use super::copies::{self, Copies};
 use super::marker::Marker;
+use super::outcome::text;
+use super::status::QUORUM_PATIENCE;
 use super::{restore, server, settings, snapshots, status};
-use crate::machine::{self, MachineError};
+use crate::machine::MachineError;
 use crate::socket;
 use node_common::etcd::SOCKET;
 use node_common::files::{self, FileError};
@@ -24,8 +24,6 @@ use node_common::notify::Notifier;
 /// Until the member has a vote in a cluster with a leader.
 const JOIN_POLL: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_mins(1);
-/// An election or a restart takes less time.
-const QUORUM_PATIENCE: Duration = Duration::from_secs(30);
 const NO_QUORUM: &str =
     "etcd has no quorum: switch the other members on. If they are lost, run `slipway etcd recover`";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -115,19 +113,9 @@ fn look(
     Ok(POLL)
 }
 
-fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
-
 /// Gives the member a vote if it has all data.
 fn promote(id: u64) -> Result<(), MachineError> {
-    let config = machine::load_plain()?;
-    let others = config.cluster.with_part(Part::Etcd).filter(|other| other.name != config.header.machine);
-    match Etcdctl::at(others.map(|other| other.address_for(Traffic::Etcd))).run(&[
-        "member",
-        "promote",
-        &hex(id),
-    ]) {
+    match Etcdctl::at(other_members()?).run(&["member", "promote", &hex(id)]) {
         Ok(_) => tracing::info!("the etcd member has all data, and a vote"),
         Err(error) => tracing::info!(%error, "the etcd member has no vote yet"),
     }
