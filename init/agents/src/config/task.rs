@@ -45,7 +45,7 @@ pub fn run() -> Result<(), ConfigAgentError> {
 fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
     let image = Image::load(Path::new(paths::IMAGE))?;
     let trusted = observe::trusted_keys(Path::new(paths::TRUSTED_KEYS))?;
-    let look = |offered: Option<Candidate>| -> Result<(Choice, Option<String>), ConfigAgentError> {
+    let look = |candidates: Vec<Candidate>| -> Result<(Choice, Option<String>), ConfigAgentError> {
         let machine = MachineContext {
             role: image.role.clone(),
             macs: observe::macs(Path::new("/sys/class/net")),
@@ -54,8 +54,6 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
             now: Timestamp::now().max(image.built),
             clock_is_synchronised: node_sys::clock::is_synchronised(),
         };
-        // An operator sees at once why an offered config is refused, so it is chosen from without the others.
-        let candidates = offered.map_or_else(observe::offered, |offered| vec![offered]);
         let stored = Vec::from_iter(observe::in_file(Path::new(paths::ACCEPTED), Source::Stored));
         let mut choice = choose([candidates, stored.clone()].concat(), &trusted, &machine);
         let failed = record::load();
@@ -72,8 +70,11 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
         let problem = problem(&choice, machine.now).or(rollback);
         Ok((choice, problem))
     };
+    // After a restart of this agent, a newer config on a disk must wait for its trial.
+    let mut is_restarted = Path::new(paths::MACHINE).exists();
     let (accepted, reported) = loop {
-        let (choice, problem) = look(None)?;
+        let offered = if std::mem::take(&mut is_restarted) { Vec::new() } else { observe::offered() };
+        let (choice, problem) = look(offered)?;
         for (source, reason) in choice.refused.iter().filter(|(_, reason)| reason.is_superseded()) {
             notifier.status(&format!("{source} is not used: {reason}"));
         }
@@ -105,7 +106,7 @@ fn watch(
     configs: &mut Configs,
     offers: &Receiver<Offer>,
     mut reported: Option<String>,
-    look: impl Fn(Option<Candidate>) -> Result<(Choice, Option<String>), ConfigAgentError>,
+    look: impl Fn(Vec<Candidate>) -> Result<(Choice, Option<String>), ConfigAgentError>,
 ) -> Result<(), ConfigAgentError> {
     let mut searched = Instant::now();
     loop {
@@ -121,14 +122,15 @@ fn watch(
             ));
         }
         if let Some(offer) = offer {
+            // Without the configs on disks, so that the operator sees why this one is refused.
             let (choice, _) =
-                look(Some(Candidate { source: Source::NodeApi, bytes: Ok(offer.envelope.clone()) }))?;
+                look(vec![Candidate { source: Source::NodeApi, bytes: Ok(offer.envelope.clone()) }])?;
             answer(notifier, configs, offer, choice)?;
         } else if configs.trial().is_some() {
             configs.follow_trial(notifier)?;
         } else if configs.network_trial().is_none() && searched.elapsed() >= UPDATE_POLL {
             searched = Instant::now();
-            let (choice, problem) = look(None)?;
+            let (choice, problem) = look(observe::offered())?;
             if let Some(problem) = problem.as_deref().filter(|problem| reported.as_deref() != Some(problem)) {
                 notifier.problem(problem);
             }
@@ -202,8 +204,10 @@ fn answer(
             })?;
         }
         _ => {
-            activate(notifier, configs, accepted)?;
-            offer.answer(&Ok(configs.change(true)));
+            let outcome = activate(notifier, configs, accepted);
+            offer.answer(&outcome.as_ref().map(|()| configs.change(true)).map_err(ToString::to_string));
+            // The next start of this agent returns to the stored config.
+            outcome?;
         }
     }
     Ok(())

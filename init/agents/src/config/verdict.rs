@@ -28,9 +28,10 @@ impl Baseline {
     pub(super) fn new(now: Duration, services: &[ServiceView], is_node_ready: bool) -> Self {
         let is_broken = |service: &&ServiceView| {
             let unchanged = now.saturating_sub(Duration::from_millis(service.since));
+            let fails_again = service.failures > 1;
             match is_ready(service) {
-                true => service.failures > 0 && unchanged < STEADY_FOR,
-                false => service.failures > 0 || unchanged >= BROKEN_AFTER,
+                true => fails_again && unchanged < STEADY_FOR,
+                false => fails_again || unchanged >= BROKEN_AFTER,
             }
         };
         Self { broken: services.iter().filter(is_broken).map(|it| it.name.clone()).collect(), is_node_ready }
@@ -257,6 +258,16 @@ mod tests {
     fn a_program_that_never_gets_ready_ends_the_trial() {
         let (second, reason) = decide(HEALTHY, true, |_| [(Ready, 2), (Starting, 2), UP]);
         assert_eq!((second, reason.unwrap().as_str()), (180, "not ready within 180 s: kube-apiserver"));
+    }
+
+    #[test]
+    fn a_program_that_has_just_failed_once_is_still_judged() {
+        let broken = |failures| {
+            let mut services = services([UP, UP, (Backoff, 2)]);
+            services[2].failures = failures;
+            Baseline::new(Duration::from_secs(1), &services, true).broken.len()
+        };
+        assert_eq!([broken(1), broken(2)], [0, 1]);
     }
 
     #[test]

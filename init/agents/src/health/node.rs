@@ -57,9 +57,9 @@ struct LeaseSpec {
     renew_time: Timestamp,
 }
 
-/// False on machines without a Node.
+/// False on machines without a Node. Asks twice, because a trial ignores a Node that was not Ready before.
 pub(crate) fn is_node_ready(machine: &str) -> bool {
-    check_ready(machine).is_ok()
+    check_ready(machine).or_else(|_| check_ready(machine)).is_ok()
 }
 
 /// Fails unless the Node is Ready, and the running kubelet has reached the API. A Node stays Ready for most of a minute

@@ -41,7 +41,7 @@ wire! {
     pub struct ConfigTrial {
         pub serial: u64,
         pub phase: TrialPhase,
-        /// Why the trial goes on, or why it has failed
+        /// The reason to wait, or the cause of the rollback
         pub reason: String,
         /// Errors of the service that has failed
         pub log: Vec<String>,
