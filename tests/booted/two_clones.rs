@@ -114,6 +114,17 @@ pub fn test() -> Result<()> {
         team.run("Ann", "git -C prod pull; slipway cluster apply prod; git -C prod status --short")?;
     ensure!(printed.contains("no changes") && !printed.contains("\n M "), "{printed}");
 
+    let printed = team.run(
+        "Ann",
+        "sed -i 's/(in the secrets)/hunter3/' prod/cluster.toml
+         slipway cluster apply prod
+         sed -i 's/hunter3/hunter4/' prod/cluster.toml
+         slipway cluster encrypt prod --move-passwords
+         git -C prod add .
+         if git -C prod grep --cached --files-with-matches hunter; then exit 1; fi",
+    )?;
+    ensure!(printed.contains("has the password of the registry registry.example"), "{printed}");
+
     team.run(
         "Ann",
         "slipway cluster encrypt prod --remove bob; git -C prod commit -am leave; git -C prod push",

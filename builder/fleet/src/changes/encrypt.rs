@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::Cluster;
 use crate::cluster::age_file::{self, Recipients};
-use crate::cluster::{Plan, directory, git, passwords, text};
+use crate::cluster::{Plan, directory, git, passwords};
 
 /// A change of an encrypted directory, or the first encryption.
 #[derive(Debug)]
@@ -18,34 +18,44 @@ pub struct Encryption<'a> {
 impl Cluster<'_> {
     /// Returns the keys that decrypt the directory afterwards.
     pub fn encrypt(&mut self, change: &Encryption<'_>) -> Result<Recipients> {
-        let applied = self.directory.join(git::APPLIED);
-        let is_first = !applied.exists();
+        let is_first = !self.directory.join(git::APPLIED).exists();
         if is_first {
             self.refuse_pending_changes()?;
         }
         self.secrets.recipients = recipients(self.secrets.recipients.clone(), change, self.around.operator)?;
-        let passwords = passwords::fill(&mut self.plan, &self.secrets.passwords)?;
-        let mut texts = Vec::new();
         if change.moves_passwords {
-            self.secrets.passwords = passwords;
-            self.text = passwords::remove(&self.text, &self.secrets.passwords)?;
+            self.secrets.passwords = passwords::fill(&mut self.plan, &self.secrets.passwords)?;
+            self.text = passwords::remove(&self.text)?;
             self.check_without_passwords()?;
-            texts.push((self.directory.clone(), self.text.clone()));
-            if !is_first {
-                let text = text::read(&applied.join(directory::PLAN))?;
-                texts.push((applied, passwords::remove(&text, &self.secrets.passwords)?));
-            }
-        } else if passwords::remove(&self.text, &passwords).is_ok_and(|public| public != self.text) {
-            self.around
-                .progress
-                .note("cluster.toml has passwords: add --move-passwords before you commit it");
         }
         git::encrypt(&self.directory, &self.secrets)?;
-        texts.iter().try_for_each(|(place, text)| directory::write_plan(place, text))?;
+        if change.moves_passwords {
+            directory::write_plan(&self.directory, &self.text)?;
+        }
         if is_first {
             self.save_for_git()?;
         }
+        // Last, so that git sees nothing of a run that was interrupted.
+        git::write_ignored(&self.directory)?;
+        self.warn_of_passwords()?;
         Ok(self.secrets.recipients.clone())
+    }
+
+    /// Says so if git would get passwords with the description.
+    pub(super) fn warn_of_passwords(&self) -> Result<()> {
+        if self.secrets.recipients.is_empty() {
+            return Ok(());
+        }
+        let plain = passwords::plain(&mut Plan::parse(&self.text, self.around.catalog)?);
+        if !plain.is_empty() {
+            self.around.progress.note(&format!(
+                "cluster.toml has the password of the {}: before you commit it, run slipway cluster encrypt {} \
+                 --move-passwords",
+                plain.join(", "),
+                self.directory.display()
+            ));
+        }
+        Ok(())
     }
 
     /// Fails unless the description has no password left, and means the same with those of the secrets.

@@ -140,6 +140,7 @@ impl<'a> Cluster<'a> {
     pub fn edited(&mut self, resets_removed: bool) -> Result<Vec<MachineConfig>> {
         self.resets_removed = resets_removed;
         self.secrets.complete(&self.plan)?;
+        self.warn_of_passwords()?;
         if let Some(hint) = self.plan.even_members() {
             self.around.progress.note(&hint);
         }

@@ -39,7 +39,9 @@ impl Cluster<'_> {
         let unchecked = |why: &str| self.around.progress.note(&format!("`manifests` are not checked: {why}"));
         let fleet = self.fleet(&[])?;
         let Some(api) = fleet.api.as_ref().filter(|_| !self.lacks_api.get()) else {
-            unchecked("the Kubernetes API does not answer. Control planes apply them when it does");
+            let why = "the Kubernetes API does not answer. Control planes apply them when it does";
+            ensure!(!self.changes_objects, "the new `manifests` are not applied yet: {why}");
+            unchecked(why);
             return Ok(());
         };
         let serial = planes().map(|config| config.header.serial).max().unwrap_or_default();
@@ -55,7 +57,8 @@ impl Cluster<'_> {
             let record = read(api).await?;
             if record.as_ref().is_some_and(|record| record.owned.is_none()) {
                 unchecked("control planes before 0.3.0 report refused objects only in slipway status");
-                break;
+                task.finish(Outcome::Done("not checked".to_owned()));
+                return Ok(());
             }
             match record.and_then(|record| record.refusals(serial)) {
                 Some(refused) if refused.is_empty() => break,

@@ -10,7 +10,7 @@ use machine_config::{MachineConfig, MachineName};
 
 use crate::cluster::differences::differences;
 use crate::cluster::update::{Configs, new_configs, objections};
-use crate::cluster::{Plan, Secrets, directory, git, issue};
+use crate::cluster::{Plan, Secrets, directory, git, issue, passwords};
 
 #[derive(Debug)]
 pub struct Review {
@@ -54,7 +54,8 @@ impl Review {
     /// For an encrypted directory, without any key: compares the configs that both descriptions give with random secrets.
     pub fn without_secrets(directory: &Path, catalog: &Catalog, resets_removed: bool) -> Result<Self> {
         let before = directory::read_plan(&directory.join(git::APPLIED), catalog)?;
-        let (plan, now) = (directory::read_plan(directory, catalog)?, Timestamp::now());
+        let (mut plan, now) = (directory::read_plan(directory, catalog)?, Timestamp::now());
+        passwords::hide(&mut plan);
         let mut secrets = Secrets::generate(&before, now)?;
         let current = issue::configs(&before, &secrets, 1, now)?;
         let current = current.into_iter().map(|config| (config.header.machine.clone(), config)).collect();

@@ -9,36 +9,49 @@ use trust::envelope;
 
 use super::Cluster;
 use crate::cluster::directory;
-use crate::node::ApiRequest;
+use crate::node::{ApiRequest, Refused};
 
 impl Cluster<'_> {
     /// Offers machines the config that they run, with the new signature. They check it, and change nothing.
     pub(super) async fn check_signer(&self) -> Result<()> {
         let key = [self.key.public().context("reading the public half of the signing key")?];
-        let (mut unknown, mut confirmed) = (0, 0);
+        let (mut unasked, mut confirmed) = (Vec::new(), 0);
         for (name, own) in &self.current {
             let path = directory::config_path(&self.directory, name);
             let bytes = fs::read(&path).with_context(|| format!("reading {}", path.display()))?;
             if envelope::verify(&bytes, &key).is_ok() {
                 continue;
             }
-            unknown += 1;
             let running = self.ask::<Config>(name, &ApiRequest::new(Verb::Config)).await;
             if running.is_ok_and(|running| running.serial == own.header.serial) {
                 let config = envelope::verify(&bytes, &[envelope::signer(&bytes)?])?;
                 let sealed = String::from_utf8(self.key.seal(config.payload(), "a new key")?)?;
                 let answer =
                     self.ask::<ConfigChange>(name, &ApiRequest::new(Verb::Configure).with_text(sealed)).await;
-                answer.with_context(|| {
-                    format!("{name} does not accept the key of --key, so nothing was changed: see docs/security.md")
+                answer.map_err(|error| {
+                    let what = match error.is::<Refused>() {
+                        true => {
+                            "does not accept the key of --key, so nothing was changed: see docs/security.md"
+                        }
+                        false => "has not answered about the key of --key, so nothing was changed: try again",
+                    };
+                    error.context(format!("{name} {what}"))
                 })?;
                 confirmed += 1;
+            } else {
+                unasked.push(name.as_str());
             }
         }
         ensure!(
-            unknown < self.current.len() || confirmed > 0,
+            unasked.len() < self.current.len() || confirmed > 0,
             "another key has signed the configs, and no machine that runs its config answers, so nothing was changed"
         );
+        if !unasked.is_empty() {
+            self.around.progress.note(&format!(
+                "not asked whether they trust the key, because they are off or run another config: {}",
+                unasked.join(", ")
+            ));
+        }
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 use trust::pki::{Leaf, PkiError, Usage};
 
 use super::description::Plan;
@@ -64,4 +64,45 @@ pub fn kubeconfig(
         "current-context": name,
     });
     Ok(format!("{config:#}\n"))
+}
+
+/// The kubeconfig `new` with the entries that a user has added to `old`, and with the namespaces of its contexts.
+pub fn with_edits(new: &str, old: &str) -> Option<String> {
+    let mut config: Value = serde_json::from_str(new).ok()?;
+    let old = images::objects::documents(old).ok()?.into_iter().next()?;
+    for list in ["clusters", "users", "contexts"] {
+        let entries = config[list].as_array_mut()?;
+        for entry in old.get(list)?.as_array()? {
+            let namespace = entry.pointer("/context/namespace");
+            match (entries.iter_mut().find(|own| own.get("name") == entry.get("name")), namespace) {
+                (Some(own), Some(namespace)) => own["context"]["namespace"] = namespace.clone(),
+                (Some(_), None) => {}
+                (None, _) => entries.push(entry.clone()),
+            }
+        }
+    }
+    config["current-context"] = old.get("current-context")?.clone();
+    Some(format!("{config:#}\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_credentials_keep_the_edits_of_kubectl() {
+        let old = "clusters: [{ name: a, cluster: { server: old } }]
+users: [{ name: admin, user: { key: old } }, { name: ann, user: { token: t } }]
+contexts: [{ name: a, context: { cluster: a, user: admin, namespace: shop } }, { name: b, context: { user: ann } }]
+current-context: b
+";
+        let mut new = images::objects::documents(&old.replace("old", "new")).unwrap().remove(0);
+        let expected = new.clone();
+        new["users"].as_array_mut().unwrap().pop();
+        new["contexts"] = json!([{ "name": "a", "context": { "cluster": "a", "user": "admin" } }]);
+        new["current-context"] = json!("a");
+        let merged: Value = serde_json::from_str(&with_edits(&new.to_string(), old).unwrap()).unwrap();
+        assert_eq!(merged, expected);
+        assert_eq!(with_edits(&new.to_string(), "broken"), None);
+    }
 }

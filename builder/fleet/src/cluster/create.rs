@@ -70,7 +70,10 @@ pub fn write_admin(directory: &Path, plan: &Plan, secrets: &Secrets, now: Timest
     let days = plan.lifetimes.admin_days;
     let kubeconfig = admin::kubeconfig(plan, secrets, &User::admin(), days, now);
     let kubeconfig = kubeconfig.context("making the admin kubeconfig")?;
-    private_file::write(&directory.join(admin::KUBECONFIG), kubeconfig.as_bytes(), Readers::Owner)?;
+    let path = directory.join(admin::KUBECONFIG);
+    // A file that is missing or broken is replaced.
+    let edited = fs::read_to_string(&path).ok().and_then(|old| admin::with_edits(&kubeconfig, &old));
+    private_file::write(&path, edited.unwrap_or(kubeconfig).as_bytes(), Readers::Owner)?;
     let admin = NodeApi::load(secrets)?.client(node_api::ADMIN, Role::Admin, days, now)?;
     write_client(directory, plan, secrets, node_api::ADMIN, &admin)
 }

@@ -18,7 +18,7 @@ pub use super::format0::BACKUP;
 
 pub const PLAN: &str = "cluster.toml";
 pub const MACHINES: &str = "machines";
-const SECRETS: &str = "secrets.toml";
+pub(super) const SECRETS: &str = "secrets.toml";
 pub(super) const ENCRYPTED_SECRETS: &str = "secrets.toml.age";
 
 pub fn read_plan(directory: &Path, catalog: &Catalog) -> Result<Plan> {

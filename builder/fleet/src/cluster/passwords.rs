@@ -33,6 +33,11 @@ pub fn fill(plan: &mut Plan, stored: &Passwords) -> Result<Passwords> {
     Ok(all)
 }
 
+/// Replaces all passwords by placeholders.
+pub fn hide(plan: &mut Plan) {
+    slots(plan).for_each(|(_, password)| *password = Secret::new(PLACEHOLDER.to_owned()));
+}
+
 /// The uses of the passwords that stand in the description.
 pub fn plain(plan: &mut Plan) -> Vec<String> {
     slots(plan).filter(|(_, password)| password.expose() != PLACEHOLDER).map(|(name, _)| name).collect()
@@ -48,12 +53,12 @@ fn slots(Plan { registries, proxy, etcd, .. }: &mut Plan) -> impl Iterator<Item 
     registries.chain(proxy).chain(store)
 }
 
-/// The description with placeholders for these passwords. Its comments and layout stay.
-pub fn remove(text: &str, passwords: &Passwords) -> Result<String> {
+/// The description with placeholders for all its passwords. Its comments and layout stay.
+pub fn remove(text: &str) -> Result<String> {
     let document = DeTable::parse(text).map_err(|error| anyhow!("{}", error.message()))?;
     let mut spans = Vec::new();
     for section in ["proxy", "registry", "etcd"].into_iter().filter_map(|name| document.get_ref().get(name)) {
-        find(section.get_ref(), passwords, &mut spans);
+        find(section.get_ref(), &mut spans);
     }
     spans.sort_by_key(|span| span.start);
     let mut text = text.to_owned();
@@ -63,15 +68,14 @@ pub fn remove(text: &str, passwords: &Passwords) -> Result<String> {
     Ok(text)
 }
 
-fn find(value: &DeValue<'_>, passwords: &Passwords, spans: &mut Vec<Range<usize>>) {
+fn find(value: &DeValue<'_>, spans: &mut Vec<Range<usize>>) {
     match value {
-        DeValue::Array(list) => list.iter().for_each(|item| find(item.get_ref(), passwords, spans)),
+        DeValue::Array(list) => list.iter().for_each(|item| find(item.get_ref(), spans)),
         DeValue::Table(table) => {
             for (key, inner) in table {
-                let text = inner.get_ref().as_str().filter(|_| KEYS.contains(&key.get_ref().as_ref()));
-                match passwords.values().any(|password| Some(password.expose()) == text) {
+                match KEYS.contains(&key.get_ref().as_ref()) && inner.get_ref().as_str().is_some() {
                     true => spans.push(inner.span()),
-                    false => find(inner.get_ref(), passwords, spans),
+                    false => find(inner.get_ref(), spans),
                 }
             }
         }
@@ -104,7 +108,7 @@ snapshot-store = { url = "https://s3.example/b", access-key = "c", secret-key = 
         let text = format!("{SINGLE}{SECTIONS}");
         let mut plan = parse_shipped(&text).unwrap();
         let passwords = fill(&mut plan, &Passwords::new()).unwrap();
-        let public = remove(&text, &passwords).unwrap();
+        let public = remove(&text).unwrap();
         assert!(!public.contains("hunter") && public.contains("# since May"), "{public}");
         let mut again = parse_shipped(&public).unwrap();
         assert!(

@@ -204,7 +204,7 @@ impl Connection {
 
 #[derive(Debug, thiserror::Error)]
 #[error("refused: {why}")]
-struct Refused {
+pub(crate) struct Refused {
     status: StatusCode,
     why: String,
 }

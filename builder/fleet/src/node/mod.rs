@@ -7,6 +7,7 @@ pub mod running_keys;
 pub mod site;
 pub mod target;
 
+pub(crate) use client::Refused;
 pub use client::{ApiRequest, Connection, Lines, Upload};
 pub use site::Site;
 pub use target::{Machine, Target};

@@ -18,10 +18,10 @@ use super::directory::{self, ENCRYPTED_SECRETS, MACHINES};
 use super::history::History;
 use super::node_api::Inventory;
 use super::private_file::{self, Readers};
-use super::{Plan, Secrets, age_file};
+use super::{Plan, Secrets, age_file, passwords};
 
 const ARCHIVE: &str = "machines.tar.zst.age";
-/// The description with its files, as the configs have it. A review without secrets compares with it.
+/// The description with its files, as the configs have it, but without passwords. A review without secrets compares with it.
 pub const APPLIED: &str = ".applied";
 /// In `machines/`: the digest of the encrypted files that the configs and credentials belong to.
 const STAMP: &str = ".unpacked";
@@ -47,8 +47,8 @@ pub fn is_encrypted(directory: &Path) -> bool {
 
 /// Whether git has brought files that [`unpack`] has not seen.
 pub fn is_stale(directory: &Path) -> bool {
-    let unpacked = fs::read_to_string(directory.join(MACHINES).join(STAMP)).ok();
-    is_encrypted(directory) && directory.join(ARCHIVE).exists() && unpacked != digest(directory).ok()
+    let unpacked = || fs::read_to_string(directory.join(MACHINES).join(STAMP)).ok();
+    is_encrypted(directory) && directory.join(ARCHIVE).exists() && unpacked() != digest(directory).ok()
 }
 
 /// Changes with the encrypted files.
@@ -66,22 +66,30 @@ fn write_stamp(directory: &Path) -> Result<()> {
 
 /// Writes the configs and their description into the files that git keeps.
 pub fn save(directory: &Path, secrets: &Secrets, plan: &Plan, text: &str) -> Result<()> {
-    let applied = directory.join(APPLIED);
+    let (applied, new) = (directory.join(APPLIED), directory.join(".applied.new"));
+    remove(&new)?;
+    write_description(&new, plan, &passwords::remove(text)?)?;
     remove(&applied)?;
-    write_description(&applied, plan, text)?;
+    rename(&new, &applied)?;
     age_file::update(&directory.join(ARCHIVE), &pack(directory)?, &secrets.recipients)?;
     write_stamp(directory)
 }
 
-/// Encrypts secrets and configs to the present recipients. Git sees the directory only when no plain secrets are left.
+/// Encrypts secrets and configs to the present recipients.
 pub fn encrypt(directory: &Path, secrets: &Secrets) -> Result<()> {
+    // Also true when an interrupted first run is repeated.
+    let is_first = !directory.join(APPLIED).exists() && directory.join(directory::SECRETS).exists();
     age_file::write(&directory.join(ARCHIVE), &pack(directory)?, &secrets.recipients)?;
-    let is_first = !is_encrypted(directory);
     directory::write_secrets(directory, secrets)?;
     write_stamp(directory)?;
     if is_first {
         directory::remove_plain_secrets(directory, secrets)?;
     }
+    Ok(())
+}
+
+/// Lets git see the files without secrets.
+pub fn write_ignored(directory: &Path) -> Result<()> {
     let path = directory.join(".gitignore");
     let before = fs::read_to_string(&path).unwrap_or_default();
     let own = before.lines().filter(|line| *line != "*" && IGNORED.lines().all(|ours| ours != *line));
@@ -121,8 +129,6 @@ fn replace_configs(directory: &Path, files: &archive::Files) -> Result<()> {
     remove(&new)?;
     private_file::make_directory(&new)?;
     files.iter().try_for_each(|(name, bytes)| private_file::write(&new.join(name), bytes, Readers::Owner))?;
-    let rename =
-        |from: &Path, to: &Path| fs::rename(from, to).with_context(|| format!("moving {}", from.display()));
     if machines.exists() && !History::read(&machines)?.is_part_of(&History::read(&new)?) {
         let kept = directory.join(format!("machines.before-{}", Timestamp::now().as_second()));
         rename(&machines, &kept)?;
@@ -130,6 +136,10 @@ fn replace_configs(directory: &Path, files: &archive::Files) -> Result<()> {
     }
     remove(&machines)?;
     rename(&new, &machines)
+}
+
+fn rename(from: &Path, to: &Path) -> Result<()> {
+    fs::rename(from, to).with_context(|| format!("moving {}", from.display()))
 }
 
 fn remove(directory: &Path) -> Result<()> {
