@@ -14,7 +14,7 @@ use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
-use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::objects::Object;
+use super::replies::{Found, List, Metadata};
 use node_common::paths;
 use node_tls::{Identity, TlsError, client_config};
 
@@ -58,26 +59,6 @@ pub enum ApiError {
     Malformed { request: String, why: String },
     #[error("{request}: {status}: {message}")]
     Refused { request: String, status: StatusCode, message: String },
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Metadata {
-    pub uid: String,
-    pub resource_version: String,
-    pub managed_fields: Vec<ManagedFields>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct ManagedFields {
-    pub manager: String,
-}
-
-impl Metadata {
-    pub(super) fn of(object: &Value) -> Self {
-        object.get("metadata").and_then(|metadata| Self::deserialize(metadata).ok()).unwrap_or_default()
-    }
 }
 
 #[derive(Debug)]
@@ -117,45 +98,43 @@ impl Api {
         Ok(Self { sender })
     }
 
-    pub(super) async fn get(&mut self, path: &str) -> Result<Value, ApiError> {
+    pub(super) async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ApiError> {
         self.request(Method::GET, path, None, JSON).await
     }
 
     /// Gets an object, if it exists.
-    pub(super) async fn find(&mut self, path: &str) -> Result<Option<Value>, ApiError> {
+    pub(super) async fn find<T: DeserializeOwned>(&mut self, path: &str) -> Result<Option<T>, ApiError> {
         existing(self.get(path).await)
     }
 
     pub(super) async fn find_metadata(&mut self, path: &str) -> Result<Option<Metadata>, ApiError> {
         existing(
-            self.request(Method::GET, path, None, OBJECT_METADATA).await.map(|found| Metadata::of(&found)),
+            self.request(Method::GET, path, None, OBJECT_METADATA).await.map(|Found { metadata }| metadata),
         )
     }
 
     /// Gets a list with the metadata of its objects only.
-    pub(super) async fn get_metadata(&mut self, path: &str) -> Result<Value, ApiError> {
+    pub(super) async fn get_metadata(&mut self, path: &str) -> Result<List<Found>, ApiError> {
         self.request(Method::GET, path, None, METADATA).await
     }
 
     /// Gets the metadata of all objects in a collection, however many they are.
-    pub(super) async fn list_metadata(&mut self, collection: &str) -> Result<Vec<Value>, ApiError> {
+    pub(super) async fn list_metadata(&mut self, collection: &str) -> Result<Vec<Metadata>, ApiError> {
         let (mut items, mut page) = (Vec::new(), String::new());
         let separator = if collection.contains('?') { '&' } else { '?' };
         loop {
-            let path = format!("{collection}{separator}limit={PAGE}&continue={page}");
-            let mut list = self.get_metadata(&path).await?;
-            if let Some(Value::Array(found)) = list.get_mut("items").map(Value::take) {
-                items.extend(found);
-            }
-            match list.pointer("/metadata/continue").and_then(Value::as_str) {
-                Some(next) if !next.is_empty() => next.clone_into(&mut page),
-                _ => return Ok(items),
+            let list =
+                self.get_metadata(&format!("{collection}{separator}limit={PAGE}&continue={page}")).await?;
+            items.extend(list.items.into_iter().map(|item| item.metadata));
+            page = list.metadata.next_page;
+            if page.is_empty() {
+                return Ok(items);
             }
         }
     }
 
     /// Gets a list as a table.
-    pub(super) async fn get_table(&mut self, path: &str) -> Result<Value, ApiError> {
+    pub(super) async fn get_table<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ApiError> {
         self.request(Method::GET, path, None, TABLE).await
     }
 
@@ -203,13 +182,13 @@ impl Api {
     async fn apply_body(&mut self, path: &str, body: &Value, force: bool) -> Result<Metadata, ApiError> {
         let path = format!("{path}?fieldManager={FIELD_MANAGER}&force={force}");
         let body = ("application/apply-patch+yaml", body);
-        self.request(Method::PATCH, &path, Some(body), JSON).await.map(|object| Metadata::of(&object))
+        self.request(Method::PATCH, &path, Some(body), JSON).await.map(|Found { metadata }| metadata)
     }
 
     /// Applies a merge patch to an existing object.
     pub(super) async fn merge(&mut self, path: &str, patch: &Value) -> Result<(), ApiError> {
         let body = ("application/merge-patch+json", patch);
-        self.request(Method::PATCH, path, Some(body), JSON).await.map(drop)
+        self.request::<IgnoredAny>(Method::PATCH, path, Some(body), JSON).await.map(drop)
     }
 
     /// Replaces an object and returns the result.
@@ -218,13 +197,14 @@ impl Api {
     }
 
     pub(super) async fn delete(&mut self, path: &str) -> Result<(), ApiError> {
-        self.request(Method::DELETE, path, None, JSON).await.map(drop)
+        self.request::<IgnoredAny>(Method::DELETE, path, None, JSON).await.map(drop)
     }
 
     /// Deletes the object with this UID and its dependents, but no other one of its name.
     pub(super) async fn delete_exactly(&mut self, path: &str, uid: &str) -> Result<(), ApiError> {
         let options = json!({ "preconditions": { "uid": uid }, "propagationPolicy": "Background" });
-        existing(self.request(Method::DELETE, path, Some((JSON, &options)), JSON).await).map(drop)
+        existing(self.request::<IgnoredAny>(Method::DELETE, path, Some((JSON, &options)), JSON).await)
+            .map(drop)
     }
 
     /// Uses the connection to watch a collection.
@@ -246,13 +226,13 @@ impl Api {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    async fn request(
+    async fn request<T: DeserializeOwned>(
         &mut self,
         method: Method,
         path: &str,
         body: Option<(&str, &Value)>,
         accept: &str,
-    ) -> Result<Value, ApiError> {
+    ) -> Result<T, ApiError> {
         let request = format!("{method} {path}");
         let bytes = self.exchange(method, path, body, accept).await?;
         serde_json::from_slice(&bytes)
@@ -431,10 +411,21 @@ mod tests {
                 "" => (0, "second"),
                 _ => (500, ""),
             };
-            let items: Vec<Value> = (first..first + 500).map(|n| json!(n)).collect();
+            let items: Vec<Value> =
+                (first..first + 500).map(|n| json!({ "metadata": { "name": format!("{n}") } })).collect();
             (StatusCode::OK, json!({ "metadata": { "continue": next }, "items": items }))
         };
         let items = with_api(reply, async |mut api| api.list_metadata("/api/v1/nodes").await.unwrap());
-        assert!(items.len() == 1000 && items[999] == 999);
+        assert!(items.len() == 1000 && items[999].name == "999");
+    }
+
+    #[test]
+    fn a_list_may_be_null_but_not_missing() {
+        let list = |body: Value| {
+            let reply = move |_: &str, _: &str, _: Value| (StatusCode::OK, body.clone());
+            with_api(reply, async |mut api| api.list_metadata("/api/v1/nodes").await)
+        };
+        assert!(list(json!({ "items": null })).unwrap().is_empty());
+        assert!(matches!(list(json!({ "kind": "Status" })), Err(ApiError::Malformed { .. })));
     }
 }

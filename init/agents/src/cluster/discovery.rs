@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use hyper::StatusCode;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::client::{Api, ApiError};
+use super::replies::or_empty;
 
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
@@ -14,9 +16,17 @@ pub(super) struct Discovery {
     known: BTreeMap<(String, String), Resource>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Deserialize)]
+struct ResourceList {
+    #[serde(deserialize_with = "or_empty")]
+    resources: Vec<Resource>,
+}
+
+#[derive(Debug, Deserialize)]
 struct Resource {
     name: String,
+    kind: String,
+    #[serde(default, rename = "namespaced")]
     is_namespaced: bool,
 }
 
@@ -30,10 +40,10 @@ impl Discovery {
         if !self.known.contains_key(&key) {
             match api.get(&root).await {
                 Err(ApiError::Refused { status: StatusCode::NOT_FOUND, .. }) => {}
-                list => self.known.extend(resources(version, &list?)),
+                list => self.known.extend(resources(version, list?)),
             }
         }
-        let Some(Resource { name: collection, is_namespaced }) = self.known.get(&key) else {
+        let Some(Resource { name: collection, is_namespaced, .. }) = self.known.get(&key) else {
             let request = format!("{kind} {name}");
             let message = format!("the API server does not know {kind} of {version}");
             return Err(ApiError::Refused { request, status: StatusCode::NOT_FOUND, message });
@@ -47,19 +57,10 @@ impl Discovery {
     }
 }
 
-fn resources(version: &str, list: &Value) -> Vec<((String, String), Resource)> {
-    let items = list.get("resources").and_then(Value::as_array).into_iter().flatten();
-    let resource = |item: &Value| {
-        let text = |field| item.get(field).and_then(Value::as_str);
-        let (name, kind) = (text("name")?, text("kind")?);
-        let is_namespaced = item.get("namespaced").and_then(Value::as_bool).unwrap_or_default();
-        // Others are parts of an object, such as `pods/log`.
-        let is_object = !name.contains('/');
-        is_object.then(|| {
-            ((version.to_owned(), kind.to_owned()), Resource { name: name.to_owned(), is_namespaced })
-        })
-    };
-    items.filter_map(resource).collect()
+fn resources(version: &str, list: ResourceList) -> impl Iterator<Item = ((String, String), Resource)> {
+    // Others are parts of an object, such as `pods/log`.
+    let objects = list.resources.into_iter().filter(|resource| !resource.name.contains('/'));
+    objects.map(|resource| ((version.to_owned(), resource.kind.clone()), resource))
 }
 
 /// Encodes a name for a path.

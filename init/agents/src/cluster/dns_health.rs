@@ -1,56 +1,106 @@
 //! Why the cluster's DNS does not answer, from the state of CoreDNS's Deployment and pods. Pure.
 
-use serde_json::Value;
+use serde::Deserialize;
+
+use super::replies::{List, Metadata};
 
 pub(super) const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/kube-system/deployments/coredns";
 pub(super) const PODS: &str = "/api/v1/namespaces/kube-system/pods?labelSelector=k8s-app%3Dkube-dns&limit=10";
 
+#[derive(Deserialize)]
+pub(super) struct Deployment {
+    spec: Replicas,
+    status: Replicas,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Replicas {
+    replicas: u32,
+    available_replicas: u32,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Pod {
+    metadata: Metadata,
+    spec: PodSpec,
+    status: PodStatus,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PodSpec {
+    node_name: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct PodStatus {
+    reason: Option<String>,
+    conditions: Vec<Cause>,
+    container_statuses: Vec<ContainerStatus>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ContainerStatus {
+    state: ContainerState,
+    last_state: ContainerState,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ContainerState {
+    waiting: Cause,
+    terminated: Cause,
+}
+
+#[derive(Default, Deserialize)]
+struct Cause {
+    reason: Option<String>,
+    message: Option<String>,
+}
+
 /// Whether no pod answers, although there should be some.
-pub(super) fn is_down(deployment: &Value) -> bool {
-    let number = |path| deployment.pointer(path).and_then(Value::as_u64).unwrap_or_default();
-    number("/spec/replicas") > 0 && number("/status/availableReplicas") == 0
+pub(super) fn is_down(deployment: &Deployment) -> bool {
+    deployment.spec.replicas > 0 && deployment.status.available_replicas == 0
 }
 
 /// Returns the state of each pod.
-pub(super) fn reasons(pods: &Value) -> String {
-    let pods = pods.pointer("/items").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    let states: Vec<String> = pods.iter().map(state).collect();
+pub(super) fn reasons(pods: &List<Pod>) -> String {
+    let states: Vec<String> = pods.items.iter().map(state).collect();
     if states.is_empty() { "CoreDNS has no pods".to_owned() } else { states.join("; ") }
 }
 
-fn state(pod: &Value) -> String {
-    let text = |path: &str| {
-        let text = pod.pointer(path)?.as_str()?;
-        (!text.is_empty()).then(|| text.to_owned())
+fn state(Pod { metadata: Metadata { name, .. }, spec, status }: &Pod) -> String {
+    let Some(node) = &spec.node_name else {
+        let why = status.conditions.first().and_then(|condition| condition.message.as_deref());
+        return format!("{name} has no node: {}", why.unwrap_or("not scheduled yet"));
     };
-    let name = text("/metadata/name").unwrap_or_else(|| "CoreDNS".to_owned());
-    let Some(node) = text("/spec/nodeName") else {
-        let why = text("/status/conditions/0/message").unwrap_or_else(|| "not scheduled yet".to_owned());
-        return format!("{name} has no node: {why}");
-    };
-    let container = |path: &str| text(&format!("/status/containerStatuses/0{path}"));
-    let state = container("/state/waiting/reason")
-        .or_else(|| container("/state/terminated/reason"))
-        .or_else(|| text("/status/reason"))
-        .unwrap_or_else(|| "not ready".to_owned());
+    let none = ContainerStatus::default();
+    let ContainerStatus { state, last_state } = status.container_statuses.first().unwrap_or(&none);
+    let reason =
+        state.waiting.reason.as_ref().or(state.terminated.reason.as_ref()).or(status.reason.as_ref());
+    let reason = reason.map_or("not ready", String::as_str);
     // The last line of the log has the error.
-    let message = container("/lastState/terminated/message").or_else(|| container("/state/waiting/message"));
-    let error = message.as_deref().and_then(|text| text.trim().lines().next_back());
-    format!("{name} on {node}: {state}{}", error.map(|text| format!(": {text}")).unwrap_or_default())
+    let message = last_state.terminated.message.as_ref().or(state.waiting.message.as_ref());
+    let error = message.and_then(|text| text.trim().lines().next_back());
+    format!("{name} on {node}: {reason}{}", error.map(|text| format!(": {text}")).unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{from_value, json};
 
     use super::*;
 
     #[test]
     fn dns_is_down_without_a_ready_server() {
-        let deployment = |wanted, ready: Value| json!({ "spec": { "replicas": wanted }, "status": { "availableReplicas": ready } });
-        assert!(is_down(&deployment(2, Value::Null)));
-        assert!(!is_down(&deployment(2, json!(1))));
-        assert!(!is_down(&deployment(0, Value::Null)), "an operator has turned it off");
+        let deployment =
+            |wanted, status| from_value(json!({ "spec": { "replicas": wanted }, "status": status })).unwrap();
+        assert!(is_down(&deployment(2, json!({}))));
+        assert!(!is_down(&deployment(2, json!({ "availableReplicas": 1 }))));
+        assert!(!is_down(&deployment(0, json!({}))), "an operator has turned it off");
     }
 
     #[test]
@@ -69,10 +119,10 @@ mod tests {
             "status": { "conditions": [{ "type": "PodScheduled", "message": "0/1 nodes are available" }] },
         });
         assert_eq!(
-            reasons(&json!({ "items": [crashing, pending] })),
+            reasons(&from_value(json!({ "items": [crashing, pending] })).unwrap()),
             "coredns-a on w1: CrashLoopBackOff: Loop (127.0.0.1:1 -> :53) detected; \
              coredns-b has no node: 0/1 nodes are available"
         );
-        assert_eq!(reasons(&json!({})), "CoreDNS has no pods");
+        assert_eq!(reasons(&from_value(json!({ "items": [] })).unwrap()), "CoreDNS has no pods");
     }
 }

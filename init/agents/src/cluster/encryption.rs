@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::client::{Api, ApiError};
 use super::objects::Object;
+use super::replies::{ConfigMap, Found};
 use crate::service_config::encryption;
 
 /// Has the digest of the file that the API server loaded last.
@@ -20,8 +21,8 @@ pub(super) async fn complete(api: &mut Api, machine: &str, keys: &EncryptionKeys
     if !keys.encrypts_with_newest() {
         return is_loaded(api, keys).await;
     }
-    let (record, number) = (api.find(RECORD).await?, keys.newest().to_string());
-    if record.as_ref().is_some_and(|record| record["data"][machine] == *number) {
+    let (record, number) = (api.find::<ConfigMap>(RECORD).await?, keys.newest().to_string());
+    if record.is_some_and(|record| record.data.get(machine) == Some(&number)) {
         return Ok(true);
     }
     if !is_loaded(api, keys).await? {
@@ -52,9 +53,8 @@ async fn rewrite_secrets(api: &mut Api) -> Result<(), ApiError> {
     let (mut page, mut count) = (String::new(), 0_u32);
     loop {
         let list = api.get_metadata(&format!("/api/v1/secrets?limit=500&continue={page}")).await?;
-        for secret in list["items"].as_array().into_iter().flatten() {
-            let field = |field: &str| secret["metadata"][field].as_str().unwrap_or_default();
-            let path = format!("/api/v1/namespaces/{}/secrets/{}", field("namespace"), field("name"));
+        for Found { metadata } in list.items {
+            let path = format!("/api/v1/namespaces/{}/secrets/{}", metadata.namespace, metadata.name);
             match rewrite(api, &path).await {
                 // Another client has just written or deleted the Secret.
                 Err(ApiError::Refused { status: StatusCode::NOT_FOUND | StatusCode::CONFLICT, .. }) => {}
@@ -62,9 +62,9 @@ async fn rewrite_secrets(api: &mut Api) -> Result<(), ApiError> {
             }
             count = count.saturating_add(1);
         }
-        match list.pointer("/metadata/continue").and_then(Value::as_str) {
-            Some(next) if !next.is_empty() => next.clone_into(&mut page),
-            _ => break,
+        page = list.metadata.next_page;
+        if page.is_empty() {
+            break;
         }
     }
     tracing::info!(count, "Secrets encrypted with the new key");
@@ -72,7 +72,7 @@ async fn rewrite_secrets(api: &mut Api) -> Result<(), ApiError> {
 }
 
 async fn rewrite(api: &mut Api, path: &str) -> Result<(), ApiError> {
-    let secret = api.get(path).await?;
+    let secret: Value = api.get(path).await?;
     api.put(path, &secret).await.map(drop)
 }
 

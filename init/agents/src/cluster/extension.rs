@@ -4,9 +4,9 @@
 
 use hyper::StatusCode;
 use machine_config::machine::ControlPlaneConfig;
-use serde_json::Value;
 
 use super::client::{Api, ApiError};
+use super::replies::ConfigMap;
 
 const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
 
@@ -24,10 +24,10 @@ pub(super) async fn drop_old_cas(api: &mut Api, plane: &ControlPlaneConfig) -> R
     }
 }
 
-fn has_old_cas(found: &Value, plane: &ControlPlaneConfig) -> bool {
+fn has_old_cas(found: &ConfigMap, plane: &ControlPlaneConfig) -> bool {
     let count = |text: &str| text.matches("BEGIN CERTIFICATE").count();
     let is_longer =
-        |(key, ca): (&str, &str)| count(found["data"][key].as_str().unwrap_or_default()) > count(ca);
+        |(key, ca): (&str, &str)| found.data.get(key).is_some_and(|found| count(found) > count(ca));
     [
         ("client-ca-file", plane.kubernetes_ca.trusted().as_pem()),
         ("requestheader-client-ca-file", plane.front_proxy_ca.trusted().as_pem()),
@@ -53,9 +53,10 @@ mod tests {
             "client-ca-file": both.as_pem(),
             "requestheader-client-ca-file": plane.front_proxy_ca.certificate.as_pem(),
         } });
+        let found = serde_json::from_value(found).unwrap();
         assert!(has_old_cas(&found, &plane));
         plane.kubernetes_ca.trust_bundle = Some(both);
         assert!(!has_old_cas(&found, &plane));
-        assert!(!has_old_cas(&json!({}), &plane));
+        assert!(!has_old_cas(&ConfigMap::default(), &plane));
     }
 }

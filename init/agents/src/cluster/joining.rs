@@ -12,11 +12,11 @@ use hyper::StatusCode;
 use jiff::Timestamp;
 use machine_config::machine::{BootstrapToken, Cluster, ControlPlaneConfig};
 use machine_config::{MachineConfig, MachineName};
-use serde_json::Value;
+use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 use trust::pki::{Authority, PkiError, Validity};
 
-use super::approval::{Approval, Decision, DenialReason, Heartbeats, decide, pending, with_certificate};
+use super::approval::{Approval, Decision, DenialReason, Heartbeats, Table, decide, with_certificate};
 use super::client::{Api, ApiError};
 use super::task::{POLL, REPORT_AFTER, RETRY_DELAY, SESSION};
 use node_common::files;
@@ -112,8 +112,8 @@ impl<'a> Joining<'a> {
         let mut page = String::new();
         loop {
             let list = format!("{REQUESTS}?includeObject=None&limit=500&continue={page}");
-            let table = api.get_table(&list).await?;
-            for name in pending(&table) {
+            let table: Table = api.get_table(&list).await?;
+            for name in table.pending() {
                 if self.refused.contains(&name) {
                     continue;
                 }
@@ -127,9 +127,9 @@ impl<'a> Joining<'a> {
                     Err(error) => return Err(error),
                 }
             }
-            match table.pointer("/metadata/continue").and_then(Value::as_str) {
-                Some(next) if !next.is_empty() => next.clone_into(&mut page),
-                _ => return Ok(()),
+            page = table.metadata.next_page;
+            if page.is_empty() {
+                return Ok(());
             }
         }
     }
@@ -201,9 +201,9 @@ impl<'a> Joining<'a> {
         if self.controllers_run {
             return Ok(());
         }
-        match api.get("/api/v1/namespaces/default/serviceaccounts/default").await {
+        match api.get::<IgnoredAny>("/api/v1/namespaces/default/serviceaccounts/default").await {
             Err(ApiError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(()),
-            outcome => drop(outcome?),
+            outcome => outcome.map(drop)?,
         }
         match files::replace(Path::new(paths::CONTROLLERS_RUN), b"yes\n", 0o644) {
             Ok(_) => self.controllers_run = true,
@@ -220,7 +220,7 @@ mod tests {
     use base64::Engine;
     use base64::engine::general_purpose::STANDARD;
     use machine_config::Part;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::super::fake::with_api;
     use super::*;

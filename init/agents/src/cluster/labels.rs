@@ -9,8 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use machine_config::machine::{Cluster, Machine};
 use machine_config::node_label::Taint;
 use machine_config::{MachineName, Part};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use super::replies::Metadata;
 use crate::machine::taint_object;
 
 const SERIAL: &str = "slipway-config-serial";
@@ -18,6 +20,19 @@ const SERIAL: &str = "slipway-config-serial";
 const LABELS: &str = "slipway-labels";
 /// The taints from the config, with commas between them.
 const TAINTS: &str = "slipway-taints";
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Node {
+    metadata: Metadata,
+    spec: NodeSpec,
+}
+
+#[derive(Debug, Deserialize)]
+struct NodeSpec {
+    /// Untyped, because a patch must repeat all fields of other clients' taints.
+    #[serde(default)]
+    taints: Vec<Value>,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Correction {
@@ -30,13 +45,13 @@ pub(super) enum Correction {
 }
 
 /// Returns the corrections for Nodes, of which it needs the metadata. `serial` is that of the config.
-pub(super) fn corrections(cluster: &Cluster, serial: u64, nodes: &[Value]) -> Vec<Correction> {
+pub(super) fn corrections(cluster: &Cluster, serial: u64, nodes: &[Metadata]) -> Vec<Correction> {
     nodes.iter().flat_map(|node| correct(cluster, serial, node).unwrap_or_default()).collect()
 }
 
-fn correct(cluster: &Cluster, serial: u64, node: &Value) -> Option<Vec<Correction>> {
+fn correct(cluster: &Cluster, serial: u64, node: &Metadata) -> Option<Vec<Correction>> {
     // Parsed, because it becomes part of a path.
-    let name: MachineName = node.pointer("/metadata/name")?.as_str()?.parse().ok()?;
+    let name: MachineName = node.name.parse().ok()?;
     let path = format!("/api/v1/nodes/{name}");
     let recorded = annotation(node, SERIAL).and_then(|serial| serial.parse::<u64>().ok());
     if recorded.is_some_and(|recorded| recorded > serial) {
@@ -61,7 +76,7 @@ fn correct(cluster: &Cluster, serial: u64, node: &Value) -> Option<Vec<Correctio
 }
 
 /// The labels to set, and those to remove as null.
-fn label_changes(machine: &Machine, node: &Value) -> Map<String, Value> {
+fn label_changes(machine: &Machine, node: &Metadata) -> Map<String, Value> {
     let roles = machine.parts.iter().filter_map(|part| match part {
         Part::ControlPlane => Some("node-role.kubernetes.io/control-plane"),
         Part::Worker => Some("node-role.kubernetes.io/worker"),
@@ -69,7 +84,7 @@ fn label_changes(machine: &Machine, node: &Value) -> Map<String, Value> {
     });
     let own = machine.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     let wanted: BTreeMap<&str, &str> = roles.map(|role| (role, "")).chain(own).collect();
-    let current = |key: &str| node.pointer("/metadata/labels")?.get(key)?.as_str();
+    let current = |key: &str| node.labels.get(key).map(String::as_str);
     let removed = annotation(node, LABELS).unwrap_or_default().split(',');
     let removed = removed.filter(|key| !wanted.contains_key(key) && current(key).is_some());
     let set = wanted.iter().filter(|(key, value)| current(key) != Some(**value));
@@ -80,29 +95,27 @@ fn label_changes(machine: &Machine, node: &Value) -> Map<String, Value> {
 
 /// A merge patch that replaces the taints of an earlier config by those of `machine`. It fails if the Node has changed
 /// since it was read, because controllers set taints, too.
-pub(super) fn taint_patch(machine: &Machine, node: &Value) -> Value {
-    let earlier: BTreeSet<Taint> = annotation(node, TAINTS)
+pub(super) fn taint_patch(machine: &Machine, node: &Node) -> Value {
+    let earlier: BTreeSet<Taint> = annotation(&node.metadata, TAINTS)
         .unwrap_or_default()
         .split(',')
         .filter_map(|text| text.to_owned().try_into().ok())
         .collect();
     let ours: Vec<Value> = earlier.union(&machine.taints).map(taint_object).collect();
     let is_same = |one: &Value, other: &Value| one["key"] == other["key"] && one["effect"] == other["effect"];
-    let taints =
-        node.pointer("/spec/taints").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    let others = taints.iter().filter(|taint| !ours.iter().any(|own| is_same(own, taint))).cloned();
+    let others = node.spec.taints.iter().filter(|taint| !ours.iter().any(|own| is_same(own, taint))).cloned();
     let taints: Vec<Value> = others.chain(machine.taints.iter().map(taint_object)).collect();
     json!({
         "metadata": {
-            "resourceVersion": node["metadata"]["resourceVersion"],
+            "resourceVersion": node.metadata.resource_version,
             "annotations": { TAINTS: joined(&machine.taints) },
         },
         "spec": { "taints": taints },
     })
 }
 
-fn annotation<'a>(node: &'a Value, key: &str) -> Option<&'a str> {
-    node.pointer("/metadata/annotations")?.get(key)?.as_str()
+fn annotation<'a>(node: &'a Metadata, key: &str) -> Option<&'a str> {
+    node.annotations.get(key).map(String::as_str)
 }
 
 fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
@@ -118,12 +131,12 @@ mod tests {
         config(Part::ControlPlane).cluster
     }
 
-    fn node(name: &str, labels: Value, annotations: Value) -> Value {
-        json!({ "metadata": { "name": name, "labels": labels, "annotations": annotations } })
+    fn node(name: &str, labels: Value, annotations: Value) -> Metadata {
+        serde_json::from_value(json!({ "name": name, "labels": labels, "annotations": annotations })).unwrap()
     }
 
     /// The label patch of the only node.
-    fn labels(cluster: &Cluster, node: Value) -> Value {
+    fn labels(cluster: &Cluster, node: Metadata) -> Value {
         match &corrections(cluster, 2, &[node])[..] {
             [Correction::Labels { patch, .. }] => patch["metadata"]["labels"].clone(),
             other => panic!("{other:?}"),
@@ -172,17 +185,17 @@ mod tests {
     fn taints_of_users_and_controllers_are_kept() {
         let mut cluster = cluster();
         cluster.machines[3].taints = ["gpu=new:NoSchedule".to_owned().try_into().unwrap()].into();
-        let mut node =
+        let metadata =
             node("w1", json!({}), json!({ SERIAL: "2", TAINTS: "gpu=old:NoSchedule,old:NoExecute" }));
-        let found = corrections(&cluster, 2, &[node.clone()]);
+        let found = corrections(&cluster, 2, std::slice::from_ref(&metadata));
         assert!(matches!(&found[0], Correction::Taints { machine, .. } if machine.as_str() == "w1"));
         let not_ready = json!({ "key": "node.kubernetes.io/not-ready", "effect": "NoSchedule" });
-        node["spec"]["taints"] = json!([
-            { "key": "gpu", "value": "old", "effect": "NoSchedule" },
-            { "key": "old", "effect": "NoExecute" },
-            not_ready,
-        ]);
-        let patch = taint_patch(&cluster.machines[3], &node);
+        let taints = vec![
+            json!({ "key": "gpu", "value": "old", "effect": "NoSchedule" }),
+            json!({ "key": "old", "effect": "NoExecute" }),
+            not_ready.clone(),
+        ];
+        let patch = taint_patch(&cluster.machines[3], &Node { metadata, spec: NodeSpec { taints } });
         let new = json!({ "key": "gpu", "value": "new", "effect": "NoSchedule" });
         assert_eq!(patch["spec"]["taints"], json!([not_ready, new]));
         assert_eq!(patch["metadata"]["annotations"][TAINTS], "gpu=new:NoSchedule");

@@ -17,6 +17,7 @@ mod joining;
 mod labels;
 mod nfs_policy;
 mod objects;
+mod replies;
 mod task;
 mod wanted;
 

@@ -4,6 +4,8 @@
 //! config's inventory. Others stay pending, and an administrator may approve them by hand. The approver in the
 //! controller manager has no permission to approve: it lets any token claim any node name.
 
+mod objects;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,9 +15,13 @@ use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use machine_config::MachineName;
 use machine_config::machine::{BootstrapToken, Cluster, Machine};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use trust::pki::{Leaf, Request, Usage};
+
+pub(super) use objects::Table;
+use objects::{Csr, CsrSpec, Lease};
 
 /// Lifetime of a node's certificates. The kubelet renews them.
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -103,29 +109,18 @@ pub(super) enum DenialReason {
     ForeignAddress(IpAddr),
 }
 
-/// Lists the undecided requests in a table of CertificateSigningRequests. Tables have short rows,
-/// however long the requests are.
-pub(super) fn pending(table: &Value) -> Vec<String> {
-    let list = |name: &str| table.get(name).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    let column = |name: &str| list("columnDefinitions").iter().position(|column| column["name"] == name);
-    let (Some(name), Some(condition)) = (column("Name"), column("Condition")) else { return Vec::new() };
-    let undecided = |row: &&Value| row["cells"][condition] == "Pending";
-    list("rows")
-        .iter()
-        .filter(undecided)
-        .filter_map(|row| Some(row["cells"][name].as_str()?.to_owned()))
-        .collect()
-}
-
 /// Decides about a CertificateSigningRequest.
 pub(super) fn decide(
     cluster: &Cluster,
     tokens: &BTreeMap<MachineName, BootstrapToken>,
-    csr: &Value,
+    object: &Value,
 ) -> Decision {
-    let signer = text(csr, "/spec/signerName");
-    match Kind::ALL.into_iter().find(|kind| kind.signer() == signer) {
-        Some(kind) if !is_decided(csr) => match approve(cluster, tokens, csr, kind) {
+    let csr = match Csr::deserialize(object) {
+        Ok(csr) => csr,
+        Err(error) => return Decision::LeavePending(DenialReason::Unreadable(error.to_string())),
+    };
+    match Kind::ALL.into_iter().find(|kind| kind.signer() == csr.spec.signer_name) {
+        Some(kind) if !csr.is_decided() => match approve(cluster, tokens, object, &csr.spec, kind) {
             Ok(approval) => Decision::Approve(Box::new(approval)),
             Err(reason) => Decision::LeavePending(reason),
         },
@@ -133,21 +128,16 @@ pub(super) fn decide(
     }
 }
 
-fn is_decided(csr: &Value) -> bool {
-    let conditions = csr.pointer("/status/conditions").and_then(Value::as_array);
-    conditions.is_some_and(|conditions| !conditions.is_empty())
-        || csr.pointer("/status/certificate").is_some_and(|certificate| !certificate.is_null())
-}
-
 fn approve(
     cluster: &Cluster,
     tokens: &BTreeMap<MachineName, BootstrapToken>,
-    csr: &Value,
+    object: &Value,
+    spec: &CsrSpec,
     kind: Kind,
 ) -> Result<Approval, DenialReason> {
-    check_usages(&texts(csr, "/spec/usages"), kind)?;
+    check_usages(&spec.usages, kind)?;
     let unreadable = |why: String| DenialReason::Unreadable(why);
-    let pem = STANDARD.decode(text(csr, "/spec/request")).map_err(|error| unreadable(error.to_string()))?;
+    let pem = STANDARD.decode(&spec.request).map_err(|error| unreadable(error.to_string()))?;
     let request = Request::from_pem(&pem).map_err(|error| unreadable(error.to_string()))?;
     let name = node_of(&request)?;
     let machine = cluster
@@ -155,12 +145,11 @@ fn approve(
         .iter()
         .find(|machine| machine.name.as_str() == name && machine.is_node())
         .ok_or_else(|| DenialReason::UnknownMachine(name.to_owned()))?;
-    let user = text(csr, "/spec/username");
-    let is_joining = check_requester(&user, &texts(csr, "/spec/groups"), machine, tokens, kind)?;
+    let is_joining = check_requester(&spec.username, &spec.groups, machine, tokens, kind)?;
     check_names(&request, machine, kind)?;
-    let asked = csr.pointer("/spec/expirationSeconds").and_then(Value::as_u64).map(Duration::from_secs);
+    let asked = spec.expiration_seconds.map(Duration::from_secs);
     Ok(Approval {
-        object: with_approval(csr),
+        object: with_approval(object),
         request: String::from_utf8(pem).map_err(|error| unreadable(error.to_string()))?,
         leaf: Leaf {
             common_name: node_user(machine),
@@ -258,13 +247,12 @@ impl Heartbeats {
     pub(super) fn show_life(
         &mut self,
         machine: &MachineName,
-        lease: &Value,
+        lease: &Lease,
         now: Timestamp,
         seen: Instant,
     ) -> bool {
-        let Ok(renewed) = text(lease, "/spec/renewTime").parse::<Timestamp>() else { return false };
-        let seconds = lease.pointer("/spec/leaseDurationSeconds").and_then(Value::as_u64).unwrap_or(40);
-        let lifetime = Duration::from_secs(seconds);
+        let Some(renewed) = lease.spec.renew_time else { return false };
+        let lifetime = Duration::from_secs(lease.spec.lease_duration_seconds.unwrap_or(40));
         let last = self.0.entry(machine.clone()).or_insert((renewed, seen));
         if last.0 != renewed {
             *last = (renewed, seen);
@@ -296,15 +284,6 @@ pub(super) fn with_certificate(approved: &Value, certificate: &str) -> Value {
         status.insert("certificate".to_owned(), json!(STANDARD.encode(certificate)));
     }
     csr
-}
-
-fn text(object: &Value, pointer: &str) -> String {
-    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned()
-}
-
-fn texts(object: &Value, pointer: &str) -> Vec<String> {
-    let list = object.pointer(pointer).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    list.iter().filter_map(|item| item.as_str().map(str::to_owned)).collect()
 }
 
 #[cfg(test)]

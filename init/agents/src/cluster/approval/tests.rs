@@ -152,7 +152,12 @@ fn a_node_is_running_while_its_lease_is_renewed() {
     let start = Instant::now();
     let mut heartbeats = Heartbeats::default();
     let mut show_life = |lease: &Value, now: &str, seconds| {
-        heartbeats.show_life(&w1, lease, now.parse().unwrap(), start + Duration::from_secs(seconds))
+        heartbeats.show_life(
+            &w1,
+            &Lease::deserialize(lease).unwrap(),
+            now.parse().unwrap(),
+            start + Duration::from_secs(seconds),
+        )
     };
     assert!(show_life(&lease, "2026-11-21T12:00:39Z", 0));
     assert!(!show_life(&lease, "2026-11-21T12:00:41Z", 2));
@@ -166,7 +171,12 @@ fn a_lease_from_a_clock_that_was_ahead_ends_when_it_is_not_renewed() {
     let (now, start) = ("2026-11-21T10:00:00Z".parse().unwrap(), Instant::now());
     let mut heartbeats = Heartbeats::default();
     let mut show_life = |renewed: &str, seconds| {
-        heartbeats.show_life(&w1, &lease(renewed), now, start + Duration::from_secs(seconds))
+        heartbeats.show_life(
+            &w1,
+            &Lease::deserialize(lease(renewed)).unwrap(),
+            now,
+            start + Duration::from_secs(seconds),
+        )
     };
     assert!(show_life("2026-11-21T12:00:00Z", 0));
     assert!(show_life("2026-11-21T12:00:10Z", 39), "it has been renewed");
@@ -184,8 +194,9 @@ fn only_pending_requests_of_a_table_are_read() {
             { "cells": ["csr-old", "9m", "Approved,Issued"] },
         ],
     });
+    let pending = |table: &Value| Table::deserialize(table).unwrap().pending();
     assert_eq!(pending(&table), ["csr-new"]);
-    assert!(pending(&json!({ "kind": "Status" })).is_empty());
+    assert!(pending(&json!({ "rows": null })).is_empty());
 }
 
 #[test]

@@ -14,9 +14,10 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 
 use super::applied::{self, Applied, Entry, Identity};
-use super::client::{Api, ApiError, Metadata};
+use super::client::{Api, ApiError};
 use super::discovery::Discovery;
 use super::objects::{self, Object};
+use super::replies::{Found, Metadata};
 use super::wanted::{self, Origin, Wanted};
 use super::{addons, nfs_policy};
 
@@ -97,7 +98,9 @@ impl Extras {
         let mut pass = Pass {
             api,
             record: Applied { serial: self.serial, built: self.built, ..before.clone() },
-            resource_version: stored.map(|stored| Metadata::of(&stored).resource_version),
+            resource_version: stored.map(|stored| {
+                serde_json::from_value::<Found>(stored).unwrap_or_default().metadata.resource_version
+            }),
             saved: before,
             discovery: Discovery::default(),
             wanted: self.base.clone(),

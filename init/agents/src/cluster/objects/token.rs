@@ -4,10 +4,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use machine_config::MachineConfig;
 use machine_config::machine::{BootstrapToken, ControlPlaneConfig};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Object, object};
 use crate::cluster::client::FIELD_MANAGER;
+use crate::cluster::replies::Metadata;
 
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 /// Lists the Secrets of all bootstrap tokens.
@@ -54,26 +55,22 @@ fn secret_name(token: &BootstrapToken) -> String {
 pub(in crate::cluster) fn obsolete(
     config: &MachineConfig,
     plane: &ControlPlaneConfig,
-    secrets: &[Value],
+    secrets: &[Metadata],
 ) -> Vec<String> {
     let current: Vec<String> = plane.node_tokens.values().map(secret_name).collect();
-    let is_obsolete = |metadata: &Value| {
-        let managers = metadata["managedFields"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let serial = metadata["labels"][SERIAL_LABEL].as_str().and_then(|serial| serial.parse().ok());
-        managers.iter().any(|manager| manager["manager"] == FIELD_MANAGER)
+    let is_obsolete = |secret: &&Metadata| {
+        let serial = secret.labels.get(SERIAL_LABEL).and_then(|serial| serial.parse().ok());
+        secret.managed_fields.iter().any(|fields| fields.manager == FIELD_MANAGER)
             && serial.unwrap_or(0) < config.header.serial
+            && !current.contains(&secret.name)
     };
-    let names = secrets.iter().map(|item| &item["metadata"]).filter(|metadata| is_obsolete(metadata));
-    let names = names.filter_map(|metadata| metadata["name"].as_str());
-    names
-        .filter(|name| !current.iter().any(|own| own == name))
-        .map(|name| format!("{SECRETS}/{name}"))
-        .collect()
+    secrets.iter().filter(is_obsolete).map(|secret| format!("{SECRETS}/{}", secret.name)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use machine_config::Part;
+    use serde_json::Value;
 
     use super::*;
     use crate::fixture::config;
@@ -101,7 +98,8 @@ mod tests {
         let (config, plane) = config_and_plane(2);
         let secret = |name: &str, manager: &str, labels: Value| {
             let managers = json!([{ "manager": manager }]);
-            json!({ "metadata": { "name": name, "managedFields": managers, "labels": labels } })
+            serde_json::from_value(json!({ "name": name, "managedFields": managers, "labels": labels }))
+                .unwrap()
         };
         let secrets = [
             secret("bootstrap-token-w1aaaa", "slipway", json!({ SERIAL_LABEL: "1" })),

@@ -1,0 +1,57 @@
+//! Parts that many replies of the API server share. Only the fields that the agent reads.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer};
+
+#[derive(Debug, Default, Clone, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Metadata {
+    pub name: String,
+    pub namespace: String,
+    pub uid: String,
+    pub resource_version: String,
+    #[serde(deserialize_with = "or_empty")]
+    pub labels: BTreeMap<String, String>,
+    #[serde(deserialize_with = "or_empty")]
+    pub annotations: BTreeMap<String, String>,
+    pub managed_fields: Vec<ManagedFields>,
+    /// Of a list. Empty on its last page.
+    #[serde(rename = "continue")]
+    pub next_page: String,
+}
+
+#[derive(Debug, Default, Clone, Deserialize)]
+#[serde(default)]
+pub(super) struct ManagedFields {
+    pub manager: String,
+}
+
+/// An object of any kind.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Found {
+    pub metadata: Metadata,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(bound = "T: Deserialize<'de>")]
+pub(super) struct List<T> {
+    #[serde(default)]
+    pub metadata: Metadata,
+    #[serde(deserialize_with = "or_empty")]
+    pub items: Vec<T>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ConfigMap {
+    pub data: BTreeMap<String, String>,
+}
+
+/// Go writes some empty lists as `null`.
+pub(super) fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+    from: D,
+) -> Result<T, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
+}
