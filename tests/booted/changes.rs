@@ -39,6 +39,7 @@ pub fn trials() -> Vec<Trial> {
         trial("a_key_that_machines_do_not_trust_signs_nothing", wrong_key),
         trial("a_snapshot_restores_after_all_cas_were_replaced", after_new_cas),
         trial("a_snapshot_restores_after_the_key_of_its_secrets_was_replaced", restored),
+        shared::alone("changes::a_new_endpoint_is_applied_with_the_lock", new_endpoint),
         shared::alone("changes::the_signing_key_is_replaced_as_the_docs_say", signing_key),
         shared::alone("changes::two_clones_follow_the_docs_on_git", two_clones::test),
     ]
@@ -77,6 +78,17 @@ impl Copy {
         ensure!(status.success(), "cp ended with {status}");
         Ok(())
     }
+}
+
+fn new_endpoint() -> Result<()> {
+    let cluster = Cluster::boot(SINGLE)?;
+    describe(&cluster, &format!("endpoint = {{ virtual-address = '10.77.0.100' }}\n{SINGLE}"))?;
+    let output = cli::attempt(["cluster", "apply", &text(&cluster.files())])?;
+    let printed = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && !printed.contains("lock"), "{printed}");
+    let lease = cluster.get(&["lease", "slipway-upgrade", "--namespace=kube-system"])?;
+    ensure!(lease["spec"]["renewTime"].is_string(), "the lock was never taken: {lease}");
+    cluster.node_ready("s1", TIMEOUT).map(drop)
 }
 
 fn as_kubectl(cluster: &Cluster) -> Result<()> {

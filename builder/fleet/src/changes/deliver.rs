@@ -20,6 +20,7 @@ use crate::node::site::OutsideLab;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
 use crate::rollout::configure::{RolledBack, configure, has_already};
 use crate::rollout::fleet::ask;
+use crate::rollout::lock::Lock;
 use crate::rollout::plan::{Postponed, needed};
 use crate::rollout::{Failure, Fleet, Goal, Report};
 
@@ -74,8 +75,19 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// Machines in `new` may be off: they get their config when they first boot.
-    pub(super) async fn deliver(&self, removed: &[MachineName], new: &[MachineName]) -> Result<()> {
+    pub(super) async fn answering_api(&self) -> Result<Option<Kubernetes>> {
+        let mut fleet = self.fleet(&[])?;
+        fleet.check_api().await;
+        Ok(fleet.api)
+    }
+
+    /// Machines in `new` may be off: they get their config when they first boot. `old_api` is at an endpoint that changes.
+    pub(super) async fn deliver(
+        &self,
+        removed: &[MachineName],
+        new: &[MachineName],
+        old_api: Option<Kubernetes>,
+    ) -> Result<()> {
         let say = self.around.report;
         let target = self.target()?;
         for name in removed {
@@ -87,8 +99,12 @@ impl Cluster<'_> {
             say(name.as_str(), Ok(outcome));
         }
         let mut fleet = self.fleet(new)?;
-        fleet.check_api().await;
-        self.lacks_api.set(fleet.api.is_none());
+        // Nodes and the lock may be out of reach between two endpoints, and the rollout must not wait for them.
+        let moving = old_api.map(|old| old.or(fleet.api.take()));
+        if moving.is_none() {
+            fleet.check_api().await;
+            self.lacks_api.set(fleet.api.is_none());
+        }
         let staying = self.current.values().filter(|config| !removed.contains(&config.header.machine));
         let serials: BTreeMap<String, u64> =
             staying.map(|config| (config.header.machine.to_string(), config.header.serial)).collect();
@@ -104,8 +120,15 @@ impl Cluster<'_> {
             Ok::<_, Failure>(())
         };
         let mut report = Report::default();
-        let outcome = fleet.roll_out(&Goal::Configs(serials.clone()), change, &mut report).await;
-        if let Some(api) = fleet.api.as_ref().filter(|_| !report.done.is_empty()) {
+        let goal = Goal::Configs(serials.clone());
+        let rollout = fleet.roll_out(&goal, change, &mut report);
+        let outcome = match &moving {
+            Some(api) => {
+                Lock::hold(api, fleet.operator.clone(), &fleet.progress, async |_, _| rollout.await).await
+            }
+            None => rollout.await,
+        };
+        if let Some(api) = moving.as_ref().or(fleet.api.as_ref()).filter(|_| !report.done.is_empty()) {
             self.record_author(api).await;
         }
         let mut failed = 0;

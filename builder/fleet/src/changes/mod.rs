@@ -217,6 +217,8 @@ impl<'a> Cluster<'a> {
         let is_outdated = |config: &MachineConfig| {
             config.cluster.endpoint != self.plan.endpoint || config.api.ca != node_api_ca
         };
+        let moves = self.current.values().any(|config| config.cluster.endpoint != self.plan.endpoint);
+        let old_api = if moves { self.answering_api().await? } else { None };
         if self.current.values().any(is_outdated) {
             self.write_admin()?;
         }
@@ -235,7 +237,7 @@ impl<'a> Cluster<'a> {
         let leaving = removed.iter().filter_map(|name| self.current.get(name).cloned());
         write_inventory(&self.directory, &Inventory::of(&self.plan).with(leaving))?;
         self.save_for_git()?;
-        self.deliver(&removed, &new).await?;
+        self.deliver(&removed, &new, old_api).await?;
         // A machine that was waiting to join may have done so until it was shut down.
         self.remove_members(&removed).await?;
         for name in removed {

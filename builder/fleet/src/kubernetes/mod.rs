@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use futures_util::future::select_ok;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
@@ -63,6 +64,8 @@ pub struct Kubernetes {
     /// The name or address in the API's certificate.
     server: ServerName<'static>,
     tls: TlsConnector,
+    /// The new endpoint, while machines change over to it.
+    next: Option<Box<Self>>,
 }
 
 impl std::fmt::Debug for Kubernetes {
@@ -97,7 +100,13 @@ impl Kubernetes {
             address: format!("{host}:{}", url.port_u16().unwrap_or(443)),
             server: ServerName::try_from(host.to_owned()).context("checking the server's name")?,
             tls: TlsConnector::from(Arc::new(tls)),
+            next: None,
         })
+    }
+
+    /// A client that takes whichever of the two endpoints answers first.
+    pub fn or(self, next: Option<Self>) -> Self {
+        Self { next: next.map(Box::new), ..self }
     }
 
     fn at(self, site: &Site) -> Result<Self, OutsideLab> {
@@ -224,6 +233,11 @@ impl Kubernetes {
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>> {
+        let endpoints = std::iter::once(self).chain(self.next.as_deref());
+        Ok(select_ok(endpoints.map(|endpoint| Box::pin(endpoint.connect_directly()))).await?.0)
+    }
+
+    async fn connect_directly(&self) -> Result<SendRequest<Full<Bytes>>> {
         let connecting = || format!("connecting to {}", self.address);
         let stream = TcpStream::connect(&self.address).await.with_context(connecting)?;
         // A watch is silent for minutes, also after its load balancer has died.
