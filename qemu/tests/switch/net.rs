@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lab::{Fault, Framing, Gateway, Host, HostService, Mac, Network, PortStats, Protocol, Switch};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
@@ -70,15 +70,27 @@ impl Net {
         Net { dir, ports, calls: Some(calls), thread: Some(thread) }
     }
 
+    /// Returns when the switch has accepted the cable, because it drops frames for a port without one.
     pub fn connect(&self, number: usize) -> Cable {
+        self.wait_for_port(number, false);
         let path = self.dir.path().join(format!("p{number}"));
-        match self.ports[number - 1] {
+        let cable = match self.ports[number - 1] {
             Framing::Message | Framing::Tap => {
                 let socket = socket(AddressFamily::UNIX, SocketType::SEQPACKET, None).unwrap();
                 connect(&socket, &SocketAddrUnix::new(&path).unwrap()).unwrap();
                 Cable::Message(socket)
             }
             Framing::Stream => Cable::Stream(UnixStream::connect(path).unwrap()),
+        };
+        self.wait_for_port(number, true);
+        cable
+    }
+
+    fn wait_for_port(&self, number: usize, is_plugged: bool) {
+        let (port, started) = (format!("m{number}"), Instant::now());
+        while !self.stats().iter().any(|(name, plugged, _)| *name == port && *plugged == is_plugged) {
+            assert!(started.elapsed() < RECEIVE_TIMEOUT, "{:?}", self.stats());
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
 
