@@ -114,6 +114,8 @@ impl ServiceContext<'_> {
 
     fn order_restart(&mut self) -> Result<bool, Refusal> {
         let started = self.order_start()?;
+        // The service may have a new configuration, and long pauses would delay the verdict on it.
+        self.record.failures.in_a_row = 0;
         if self.unit.restart_by_reload
             && self.record.state == State::Ready
             && let Some(signal) = self.unit.reload

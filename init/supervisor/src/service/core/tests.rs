@@ -317,6 +317,20 @@ fn operators_stop_start_and_restart_services() {
 }
 
 #[test]
+fn an_ordered_restart_begins_with_the_shortest_pause_again() {
+    let mut world = boot(&[("a", "")]);
+    for _ in 0..9 {
+        world.crash("a");
+        world.pass(73_000);
+    }
+    world.restart("a").unwrap();
+    world.exit("a", 0);
+    world.crash("a");
+    world.pass(400);
+    assert_eq!(world.state("a"), Starting);
+}
+
+#[test]
 fn a_stop_cancels_a_restart_and_a_pause() {
     let mut world = boot(&[("a", ""), ("b", "")]);
     world.restart("a").unwrap();
