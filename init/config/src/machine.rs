@@ -385,6 +385,12 @@ pub struct Manifests {
     pub secret: Secret,
 }
 
+impl Manifests {
+    /// Control planes never delete objects of these kinds.
+    pub const KINDS_WITH_DATA: [&str; 4] =
+        ["Namespace", "CustomResourceDefinition", "PersistentVolume", "PersistentVolumeClaim"];
+}
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct WorkerConfig {

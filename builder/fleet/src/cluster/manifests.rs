@@ -22,9 +22,6 @@ use super::text;
 const SIZE_MAX: usize = 700 * 1024;
 /// Of all files together. Control planes unpack twice as much, because JSON can be longer.
 const TEXT_MIB_MAX: u64 = 16;
-/// Control planes never delete these kinds.
-const WITH_DATA: [&str; 4] =
-    ["Namespace", "CustomResourceDefinition", "PersistentVolume", "PersistentVolumeClaim"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestsError {
@@ -113,11 +110,11 @@ pub(super) fn differences(old: Option<&Manifests>, new: Option<&Manifests>) -> V
         true => format!("manifests: changes {name}"),
         false => format!("manifests: adds {name}"),
     });
-    let gone = old.keys().filter(|name| !new.contains_key(name)).map(|name| {
-        match WITH_DATA.contains(&&*name.kind) {
-            true => format!("manifests: leaves {name} with its data: delete it with kubectl"),
-            false => format!("manifests: deletes {name}"),
-        }
+    let gone = old.keys().filter(|name| !new.contains_key(name)).map(|name| match Manifests::KINDS_WITH_DATA
+        .contains(&&*name.kind)
+    {
+        true => format!("manifests: leaves {name} with its data: delete it with kubectl"),
+        false => format!("manifests: deletes {name}"),
     });
     changed.chain(gone).collect()
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use machine_config::machine::Manifests;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -43,8 +44,8 @@ impl Identity {
     /// With such an object, Kubernetes would delete others and their data.
     fn has_data(&self) -> bool {
         let collection = self.0.rsplit('/').nth(1).unwrap_or_default();
-        ["namespaces", "customresourcedefinitions", "persistentvolumes", "persistentvolumeclaims"]
-            .contains(&collection)
+        let is_its_kind = |kind: &&str| collection.strip_suffix('s') == Some(&kind.to_lowercase());
+        Manifests::KINDS_WITH_DATA.iter().any(is_its_kind)
     }
 }
 

@@ -95,12 +95,13 @@ impl Extras {
         if is_unused || before.is_newer_than(self.serial, self.built) {
             return Ok(self.problems.clone());
         }
+        let found = stored.map(serde_json::from_value::<Found>).transpose().map_err(|error| {
+            ApiError::Malformed { request: format!("GET {}", applied::PATH), why: error.to_string() }
+        })?;
         let mut pass = Pass {
             api,
             record: Applied { serial: self.serial, built: self.built, ..before.clone() },
-            resource_version: stored.map(|stored| {
-                serde_json::from_value::<Found>(stored).unwrap_or_default().metadata.resource_version
-            }),
+            resource_version: found.map(|found| found.metadata.resource_version),
             saved: before,
             discovery: Discovery::default(),
             wanted: self.base.clone(),
