@@ -139,6 +139,7 @@ impl TargetArgs {
             target: self.load_all()?,
             roles: context.catalog()?.roles,
             api: self.find_kubernetes()?,
+            moving: None,
             operator: operator()?,
             new: BTreeSet::new(),
             progress: context.progress.clone(),

@@ -20,7 +20,6 @@ use crate::node::site::OutsideLab;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
 use crate::rollout::configure::{RolledBack, configure, has_already};
 use crate::rollout::fleet::ask;
-use crate::rollout::lock::Lock;
 use crate::rollout::plan::{Postponed, needed};
 use crate::rollout::{Failure, Fleet, Goal, Report};
 
@@ -39,6 +38,7 @@ impl Cluster<'_> {
             target,
             roles: self.around.catalog.roles.clone(),
             api: Kubernetes::find(&self.directory, self.around.site)?,
+            moving: None,
             operator: self.around.operator.to_owned(),
             new: new.iter().map(ToString::to_string).collect(),
             progress: self.around.progress.clone(),
@@ -99,9 +99,8 @@ impl Cluster<'_> {
             say(name.as_str(), Ok(outcome));
         }
         let mut fleet = self.fleet(new)?;
-        // Nodes and the lock may be out of reach between two endpoints, and the rollout must not wait for them.
-        let moving = old_api.map(|old| old.or(fleet.api.take()));
-        if moving.is_none() {
+        fleet.moving = old_api.map(|old| old.or(fleet.api.take()));
+        if fleet.moving.is_none() {
             fleet.check_api().await;
             self.lacks_api.set(fleet.api.is_none());
         }
@@ -120,15 +119,8 @@ impl Cluster<'_> {
             Ok::<_, Failure>(())
         };
         let mut report = Report::default();
-        let goal = Goal::Configs(serials.clone());
-        let rollout = fleet.roll_out(&goal, change, &mut report);
-        let outcome = match &moving {
-            Some(api) => {
-                Lock::hold(api, fleet.operator.clone(), &fleet.progress, async |_, _| rollout.await).await
-            }
-            None => rollout.await,
-        };
-        if let Some(api) = moving.as_ref().or(fleet.api.as_ref()).filter(|_| !report.done.is_empty()) {
+        let outcome = fleet.roll_out(&Goal::Configs(serials.clone()), change, &mut report).await;
+        if let Some(api) = fleet.lock_api().filter(|_| !report.done.is_empty()) {
             self.record_author(api).await;
         }
         let mut failed = 0;

@@ -21,10 +21,13 @@ use super::machine::Machine;
 use super::plan::{self, Goal, Plan};
 use super::{drain, observe};
 use crate::kubernetes::Kubernetes;
+use crate::node::client::Refused;
 use crate::node::{self, ApiRequest, CONNECT_TIMEOUT, Connection, Target};
 
 /// A single API server may restart in this time.
 const API_TIMEOUT: Duration = Duration::from_secs(60);
+/// For the lock, while the endpoint changes.
+const MOVING_TIMEOUT: Duration = Duration::from_secs(5);
 /// For the machines of an interrupted upgrade: as long as a trial.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// For the machines of another interrupted rollout.
@@ -41,6 +44,8 @@ pub struct Fleet {
     pub roles: Roles,
     /// Has the lock for all changes, and moves pods. None if it does not answer.
     pub api: Option<Kubernetes>,
+    /// Replaces `api` while the endpoint changes, but only for the lock: for some time, neither endpoint may answer.
+    pub moving: Option<Kubernetes>,
     /// The name that other operators see.
     pub operator: String,
     /// Machines that may never have been on.
@@ -160,7 +165,7 @@ impl Fleet {
         change: impl AsyncFn(&node::Machine) -> Result<D, Failure>,
         report: &mut Report<D>,
     ) -> Result<()> {
-        let Some(api) = &self.api else {
+        let Some(api) = self.lock_api() else {
             first.await?;
             let world = Running { fleet: self, lock: None, change };
             return engine::run(&world, goal, &self.progress, report).await;
@@ -172,6 +177,11 @@ impl Fleet {
             engine::run(&world, goal, &self.progress, report).await
         };
         Lock::hold(api, self.operator.clone(), &self.progress, locked).await
+    }
+
+    /// The client that reaches the lock.
+    pub fn lock_api(&self) -> Option<&Kubernetes> {
+        self.moving.as_ref().or(self.api.as_ref())
     }
 
     /// Refuses to stop these machines together while the cluster needs one of them.
@@ -254,7 +264,11 @@ impl Fleet {
         }
         let outcome = match boot.await {
             Ok(()) => booted().await,
-            Err(error) => Err(error),
+            Err(error) if error.is::<Refused>() => Err(error),
+            Err(error) => {
+                let unknown = "the machine may be rebooting, so a drained Node stays cordoned";
+                return Err(error.context(format!("{unknown}: run the same command again")));
+            }
         };
         self.resume(machine, outcome).await
     }
@@ -324,6 +338,10 @@ impl<D, F: AsyncFn(&node::Machine) -> Result<D, Failure>> World for Running<'_, 
 
     async fn record(&self, group: &[String]) -> Result<()> {
         match self.lock {
+            // While no endpoint answers, other operators cannot take the lock either.
+            Some(lock) if self.fleet.moving.is_some() => {
+                timeout(MOVING_TIMEOUT, lock.record(group)).await.unwrap_or(Ok(()))
+            }
             Some(lock) => lock.record(group).await,
             None => Ok(()),
         }

@@ -42,6 +42,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             target: Target::load(cluster, None, &[], site)?,
             roles: catalog.roles,
             api: Some(Kubernetes::load(cluster, site)?),
+            moving: None,
             operator: operator()?,
             new: BTreeSet::new(),
             progress: context.progress.clone(),
