@@ -67,21 +67,32 @@ pub fn kubeconfig(
 }
 
 /// The kubeconfig `new` with the entries that a user has added to `old`, and with the namespaces of its contexts.
+/// None if `old` is no kubeconfig.
 pub fn with_edits(new: &str, old: &str) -> Option<String> {
+    const CA: &str = "/cluster/certificate-authority-data";
     let mut config: Value = serde_json::from_str(new).ok()?;
     let old = images::objects::documents(old).ok()?.into_iter().next()?;
+    let own = config.pointer("/clusters/0")?.clone();
+    let before = old.get("clusters")?.as_array()?.iter().find(|entry| entry.get("name") == own.get("name"));
+    let old_ca = before.and_then(|entry| entry.pointer(CA));
     for list in ["clusters", "users", "contexts"] {
         let entries = config[list].as_array_mut()?;
-        for entry in old.get(list)?.as_array()? {
+        for mut entry in old.get(list).and_then(Value::as_array).cloned().unwrap_or_default() {
+            // Another server of the same cluster.
+            if let Some(ca) = entry.pointer_mut(CA).filter(|ca| Some(&**ca) == old_ca) {
+                ca.clone_from(own.pointer(CA)?);
+            }
             let namespace = entry.pointer("/context/namespace");
             match (entries.iter_mut().find(|own| own.get("name") == entry.get("name")), namespace) {
                 (Some(own), Some(namespace)) => own["context"]["namespace"] = namespace.clone(),
                 (Some(_), None) => {}
-                (None, _) => entries.push(entry.clone()),
+                (None, _) => entries.push(entry),
             }
         }
     }
-    config["current-context"] = old.get("current-context")?.clone();
+    if let Some(context) = old.get("current-context") {
+        config["current-context"] = context.clone();
+    }
     Some(format!("{config:#}\n"))
 }
 
@@ -91,13 +102,17 @@ mod tests {
 
     #[test]
     fn new_credentials_keep_the_edits_of_kubectl() {
-        let old = "clusters: [{ name: a, cluster: { server: old } }]
+        let old = "clusters:
+- { name: a, cluster: { server: old, certificate-authority-data: old } }
+- { name: s1, cluster: { server: s1, certificate-authority-data: old } }
+- { name: other, cluster: { certificate-authority-data: foreign } }
 users: [{ name: admin, user: { key: old } }, { name: ann, user: { token: t } }]
 contexts: [{ name: a, context: { cluster: a, user: admin, namespace: shop } }, { name: b, context: { user: ann } }]
 current-context: b
 ";
         let mut new = images::objects::documents(&old.replace("old", "new")).unwrap().remove(0);
         let expected = new.clone();
+        new["clusters"].as_array_mut().unwrap().truncate(1);
         new["users"].as_array_mut().unwrap().pop();
         new["contexts"] = json!([{ "name": "a", "context": { "cluster": "a", "user": "admin" } }]);
         new["current-context"] = json!("a");

@@ -71,8 +71,12 @@ pub fn write_admin(directory: &Path, plan: &Plan, secrets: &Secrets, now: Timest
     let kubeconfig = admin::kubeconfig(plan, secrets, &User::admin(), days, now);
     let kubeconfig = kubeconfig.context("making the admin kubeconfig")?;
     let path = directory.join(admin::KUBECONFIG);
-    // A file that is missing or broken is replaced.
     let edited = fs::read_to_string(&path).ok().and_then(|old| admin::with_edits(&kubeconfig, &old));
+    if edited.is_none() && path.exists() {
+        let kept = directory.join(format!("admin.before-{}.kubeconfig", now.as_second()));
+        fs::rename(&path, &kept).with_context(|| format!("moving {}", path.display()))?;
+        tracing::warn!("{} could not be read: the old file is now {}", path.display(), kept.display());
+    }
     private_file::write(&path, edited.unwrap_or(kubeconfig).as_bytes(), Readers::Owner)?;
     let admin = NodeApi::load(secrets)?.client(node_api::ADMIN, Role::Admin, days, now)?;
     write_client(directory, plan, secrets, node_api::ADMIN, &admin)
@@ -151,5 +155,19 @@ mod tests {
         fs::create_dir(directory.path().join("empty")).unwrap();
         assert_eq!(create("empty").unwrap().len(), plan.machines.len());
         assert!(create("new").is_ok() && create("new").is_err());
+    }
+
+    #[test]
+    fn a_broken_kubeconfig_is_set_aside() {
+        let (directory, plan) = (tempfile::tempdir().unwrap(), crate::cluster::description::demo());
+        let (key, cluster) = (directory.path().join("config.key"), directory.path().join("cluster"));
+        fs::write(&key, trust::signing::new_keys(None).unwrap().secret).unwrap();
+        let now = Timestamp::now();
+        create(&plan, crate::cluster::examples::DEMO, &cluster, Some(&key), now).unwrap();
+        fs::write(cluster.join(admin::KUBECONFIG), "users: [mine").unwrap();
+        write_admin(&cluster, &plan, &directory::read_secrets(&cluster).unwrap(), now).unwrap();
+        let kept = cluster.join(format!("admin.before-{}.kubeconfig", now.as_second()));
+        assert_eq!(fs::read_to_string(kept).unwrap(), "users: [mine");
+        assert!(fs::read_to_string(cluster.join(admin::KUBECONFIG)).unwrap().contains("client-key-data"));
     }
 }
