@@ -125,6 +125,18 @@ pub fn test() -> Result<()> {
     )?;
     ensure!(printed.contains("has the password of the registry registry.example"), "{printed}");
 
+    // As after an interrupted first run, but the plain file is of another cluster.
+    let printed = team.refusal(
+        "Ann",
+        "mv prod/.applied .
+         sed '/^credentials/d' prod/cluster.toml > other.toml
+         slipway cluster new other.toml --output other
+         cp other/secrets.toml prod
+         slipway cluster encrypt prod",
+    )?;
+    ensure!(printed.contains("has other secrets than secrets.toml.age"), "{printed}");
+    team.run("Ann", "rm prod/secrets.toml; mv .applied prod")?;
+
     team.run(
         "Ann",
         "slipway cluster encrypt prod --remove bob; git -C prod commit -am leave; git -C prod push",

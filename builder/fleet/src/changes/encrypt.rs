@@ -28,7 +28,7 @@ impl Cluster<'_> {
             self.text = passwords::remove(&self.text)?;
             self.check_without_passwords()?;
         }
-        git::encrypt(&self.directory, &self.secrets)?;
+        git::encrypt(&self.directory, &self.secrets, is_first)?;
         if change.moves_passwords {
             directory::write_plan(&self.directory, &self.text)?;
         }

@@ -45,11 +45,15 @@ pub fn read_secrets(directory: &Path) -> Result<Secrets> {
         path.display()
     );
     let bytes = if is_encrypted { age_file::read(&path)? } else { fs::read(&path).with_context(reading)? };
+    parse_secrets(&bytes).with_context(reading)
+}
+
+fn parse_secrets(bytes: &[u8]) -> Result<Secrets> {
     // The whole error would quote the file.
     let message = |error: toml::de::Error| explain(anyhow!("{}", error.message()));
-    let mut secrets = toml::from_slice(&bytes).map_err(message).with_context(reading)?;
+    let mut secrets = toml::from_slice(bytes).map_err(message)?;
     format0::convert_secrets(&mut secrets);
-    secrets.try_into().map_err(message).with_context(reading)
+    secrets.try_into().map_err(message)
 }
 
 /// Only `slipway` writes these files, so it was a newer one that wrote an unknown field. Without the field, data would be lost.
@@ -77,6 +81,21 @@ pub fn write_secrets(directory: &Path, secrets: &Secrets) -> Result<()> {
         true => private_file::write(&directory.join(SECRETS), text.as_bytes(), Readers::Owner),
         false => age_file::update(&directory.join(ENCRYPTED_SECRETS), text.as_bytes(), &secrets.recipients),
     }
+}
+
+/// Fails if `secrets.toml` has other keys than the `encrypted` secrets.
+pub(super) fn check_plain_secrets(directory: &Path, encrypted: &Secrets) -> Result<()> {
+    let path = directory.join(SECRETS);
+    let reading = || format!("reading {}", path.display());
+    let mut plain = parse_secrets(&fs::read(&path).with_context(reading)?).with_context(reading)?;
+    plain.recipients.clone_from(&encrypted.recipients);
+    plain.passwords.extend(encrypted.passwords.clone());
+    ensure!(
+        plain == *encrypted,
+        "{} has other secrets than {ENCRYPTED_SECRETS}: move the wrong file out of the directory",
+        path.display()
+    );
+    Ok(())
 }
 
 /// Removes `secrets.toml` after it has read the same secrets from the encrypted file.

@@ -30,6 +30,7 @@ const IGNORED: &str = "\
 # These have secrets. slipway cluster unpack makes them in each clone.
 /machines/
 /machines.*/
+/.applied.new/
 /node-api/
 *.kubeconfig
 /secrets.toml
@@ -76,13 +77,16 @@ pub fn save(directory: &Path, secrets: &Secrets, plan: &Plan, text: &str) -> Res
 }
 
 /// Encrypts secrets and configs to the present recipients.
-pub fn encrypt(directory: &Path, secrets: &Secrets) -> Result<()> {
-    // Also true when an interrupted first run is repeated.
-    let is_first = !directory.join(APPLIED).exists() && directory.join(directory::SECRETS).exists();
+pub fn encrypt(directory: &Path, secrets: &Secrets, is_first: bool) -> Result<()> {
+    let removes_plain = is_first && directory.join(directory::SECRETS).exists();
+    // An interrupted first run has left both files, or somebody has added one.
+    if removes_plain && is_encrypted(directory) {
+        directory::check_plain_secrets(directory, secrets)?;
+    }
     age_file::write(&directory.join(ARCHIVE), &pack(directory)?, &secrets.recipients)?;
     directory::write_secrets(directory, secrets)?;
     write_stamp(directory)?;
-    if is_first {
+    if removes_plain {
         directory::remove_plain_secrets(directory, secrets)?;
     }
     Ok(())
