@@ -24,6 +24,7 @@ pub fn trials() -> Vec<Trial> {
         trial("a_full_volume_has_the_size_of_its_claim_and_leaves_the_machine_its_space", full_volume),
         trial("empty_files_use_up_only_the_inodes_of_their_volume", many_files),
         trial("a_clone_of_a_claim_is_refused", clone),
+        trial("a_claim_without_room_on_its_node_gets_another_one", full_node),
         trial("only_privileged_namespaces_mount_an_export_without_a_claim", inline_nfs),
         trial("pods_on_two_workers_write_to_an_nfs_server_that_goes_away", nfs),
         trial("postgresql_keeps_its_rows_after_a_reboot", reboot),
@@ -71,6 +72,19 @@ fn clone(cluster: &Cluster) -> Result<()> {
         Ok(())
     })?;
     cluster.kubectl(&["delete", "pod/clone", "pvc/clone"]).map(drop)
+}
+
+fn full_node(cluster: &Cluster) -> Result<()> {
+    for (name, worker) in [("first", "w1"), ("second", "w2")] {
+        cluster.apply(&include_str!("large_claim.yaml").replace("NAME", name))?;
+        let pod = cluster.pod_ready(name, TIMEOUT)?;
+        ensure!(pod["spec"]["nodeName"] == worker, "{name} runs on {}", pod["spec"]["nodeName"]);
+    }
+    let claim = cluster.kubectl(&["describe", "pvc", "second"])?;
+    ensure!(claim.contains("on w1: the disk is too small"), "{claim}");
+    let taints = cluster.get(&["node", "w1"])?["spec"]["taints"].take();
+    ensure!(taints.is_null(), "w1 keeps {taints}");
+    cluster.kubectl(&["delete", "pod,pvc", "--selector=size=large"]).map(drop)
 }
 
 fn inline_nfs(cluster: &Cluster) -> Result<()> {

@@ -6,7 +6,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: { name: "slipway:local-storage" }
 rules:
-  - { apiGroups: [""], resources: [nodes, persistentvolumeclaims], verbs: [get, list, watch] }
+  # Patches send a claim without room back to the scheduler.
+  - { apiGroups: [""], resources: [nodes, persistentvolumeclaims], verbs: [get, list, watch, patch] }
   - { apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, update, delete] }
   - { apiGroups: [""], resources: [events], verbs: [create, patch] }
   - { apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [get, list, watch] }

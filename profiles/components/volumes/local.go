@@ -20,6 +20,8 @@ const (
 	growthMax     = 20 << 30
 )
 
+var errNoRoom = errors.New("the disk is too small")
+
 // create makes the directory of a volume, which gets full at size. A directory that an interrupted
 // call has left is completed.
 func create(path string, size int64) error {
@@ -133,7 +135,7 @@ func checkSpace(parent string) error {
 	}
 	blockSize := uint64(disk.Bsize)
 	if missing := missingSpace(disk.Blocks*blockSize, disk.Bavail*blockSize, quotas); missing > 0 {
-		return fmt.Errorf("the disk is too small: %d MiB more are needed", (missing+1<<20-1)>>20)
+		return fmt.Errorf("%w: %d MiB more are needed", errNoRoom, (missing+1<<20-1)>>20)
 	}
 	return nil
 }

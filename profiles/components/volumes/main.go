@@ -49,14 +49,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	switch *action {
 	case "create":
-		err := checkClaim(ctx, *path)
-		if err == nil {
-			err = create(*path, *size)
-		}
-		if err != nil {
-			report(ctx, *path, err)
-		}
-		return err
+		return createForClaim(ctx, *path, *size)
 	case "delete":
 		return remove(*path)
 	default:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -52,6 +53,15 @@ func TestAClaimWithADataSourceGetsNoEmptyVolume(t *testing.T) {
 		options := controller.ProvisionOptions{PVC: &v1.PersistentVolumeClaim{Spec: spec}}
 		if _, _, err := export.Provision(context.Background(), options); !errors.Is(err, errDataSource) {
 			t.Errorf("the error is %v", err)
+		}
+	}
+}
+
+func TestAClaimAvoidsEachFullNodeUntilTheSchedulerReturnsToOne(t *testing.T) {
+	earlier := ""
+	for _, step := range [][2]string{{"w1", "w1"}, {"w2", "w1,w2"}, {"w3", "w1,w2,w3"}, {"w2", "w2"}} {
+		if earlier = strings.Join(avoided(earlier, step[0]), ","); earlier != step[1] {
+			t.Errorf("after %s, the claim avoids %s instead of %s", step[0], earlier, step[1])
 		}
 	}
 }
