@@ -41,14 +41,21 @@ fn test() -> Result<()> {
     let lost = owner_among(&cluster, &MACHINES)?;
     Gaps::during(&cluster, || cluster.power("kill", lost))?.check("a machine lost its power")?;
     let needed = MACHINES.into_iter().find(|machine| *machine != lost).unwrap_or_default();
-    for verb in ["reboot", "rollback"] {
+    let before = cluster.node_ready(needed, TIMEOUT)?;
+    for verb in ["reboot", "rollback", "shutdown"] {
         let printed = String::from_utf8(client.attempt(&[verb, "--node", needed])?.stderr)?;
         ensure!(
             printed.contains("etcd could lose its quorum") && printed.contains("--force"),
             "{verb}: {printed}"
         );
     }
+    client.reply(needed, &["reboot", "--force"])?;
     cluster.power("start", lost)?;
+    wait::until("the forced reboot has happened", TIMEOUT, || {
+        let now = cluster.node_ready(needed, TIMEOUT)?;
+        ensure!(now["status"]["nodeInfo"]["bootID"] != before["status"]["nodeInfo"]["bootID"], "not yet");
+        Ok(())
+    })?;
     healthy(&cluster)
 }
 
