@@ -32,8 +32,8 @@ const UPLOAD_CHUNK_BYTES: u64 = 64 * 1024;
 
 #[derive(Debug, Clone)]
 pub struct ApiRequest {
-    verb: Verb,
-    service: String,
+    pub(crate) verb: Verb,
+    pub(crate) service: String,
     query: String,
     body: String,
 }

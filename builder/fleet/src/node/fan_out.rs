@@ -95,8 +95,6 @@ mod tests {
     use std::net::{SocketAddr, TcpListener};
     use std::time::Instant;
 
-    use rustls::{ClientConfig, RootCertStore};
-
     use super::*;
 
     /// Machines at these addresses, named m0 and so on.
@@ -106,17 +104,7 @@ mod tests {
             role: "worker".to_owned(),
             address: Ok(*address),
         };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(RootCertStore::empty())
-            .with_no_client_auth();
-        Target {
-            cluster: "x".to_owned(),
-            machines: addresses.iter().enumerate().map(machine).collect(),
-            tls: Arc::new(tls),
-        }
+        Target::simulated(addresses.iter().enumerate().map(machine).collect())
     }
 
     /// A server that accepts connections and never answers.

@@ -35,6 +35,18 @@ pub struct Target {
 }
 
 impl Target {
+    /// Trusts no machine.
+    #[cfg(test)]
+    pub(crate) fn simulated(machines: Vec<Machine>) -> Self {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let tls = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(rustls::RootCertStore::empty())
+            .with_no_client_auth();
+        Self { cluster: "simulated".to_owned(), machines, tls: Arc::new(tls) }
+    }
+
     /// Reads the client files of the cluster in `cluster`, which runs at `site`. An empty `names` selects all machines.
     pub fn load(cluster: &Path, identity: Option<&str>, names: &[String], site: &Site) -> Result<Self> {
         let directory = cluster.join(DIRECTORY);

@@ -12,6 +12,7 @@ use progress::{Amount, Outcome};
 use serde::{Deserialize, Serialize};
 
 use super::Recovery;
+use super::world::World as _;
 use crate::cluster::Plan;
 use crate::kubernetes::Kubernetes;
 use crate::node::ApiRequest;
@@ -96,7 +97,7 @@ impl Recovery<'_> {
         let planes = self.fleet.with_parts(&[Part::ControlPlane]);
         for service in WRITERS {
             for (_, reply) in
-                self.send::<Accepted>(&planes, &ApiRequest::for_service(Verb::Stop, service)).await
+                self.world.send::<Accepted>(&planes, &ApiRequest::for_service(Verb::Stop, service)).await
             {
                 reply.with_context(|| format!("stopping {service}"))?;
             }

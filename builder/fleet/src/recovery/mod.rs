@@ -1,9 +1,14 @@
 //! Brings etcd back after a disaster, and Kubernetes with it.
+//!
+//! The engine of rollouts changes one member at a time to keep the quorum. A recovery has none to keep, and changes all at once.
 
 pub mod drill;
 mod keys;
 mod restore;
+#[cfg(test)]
+mod simulation;
 mod survivor;
+mod world;
 
 use std::time::Duration;
 
@@ -13,12 +18,12 @@ use node_api::Verb;
 use node_api::health::{STEADY_FOR, Streak};
 use node_api::reply::{Accepted, Service};
 use progress::Task;
-use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::node::{ApiRequest, Machine, Target, fan_out};
 use crate::rollout::Fleet;
 use crate::wait;
+use world::{Running, World};
 
 pub use survivor::Survivor;
 
@@ -30,12 +35,18 @@ const API_SERVER: &str = "kube-apiserver";
 const NODE_SERVICES: [&str; 2] = ["kubelet", "flannel"];
 
 #[derive(Debug)]
-pub struct Recovery<'a> {
-    pub fleet: &'a Fleet,
-    pub connect_timeout: Duration,
+pub struct Recovery<'a, W = Running<'a>> {
+    fleet: &'a Fleet,
+    world: W,
 }
 
-impl Recovery<'_> {
+impl<'a> Recovery<'a> {
+    pub fn new(fleet: &'a Fleet, connect_timeout: Duration) -> Self {
+        Self { fleet, world: Running { fleet, connect_timeout } }
+    }
+}
+
+impl<W: World> Recovery<'_, W> {
     /// Restarts the clients of etcd, because their caches have data that is gone.
     async fn restart_kubernetes(&self, task: &Task) -> Result<()> {
         task.message("restarting API servers");
@@ -57,7 +68,7 @@ impl Recovery<'_> {
         let (request, started) = (ApiRequest::for_service(Verb::Service, API_SERVER), Instant::now());
         let mut streak = Streak::default();
         wait::until(READY_WITHIN, async || {
-            let replies = self.send::<Service>(&restarted, &request).await;
+            let replies = self.world.send::<Service>(&restarted, &request).await;
             let reading = |(_, reply): &fan_out::Reply<Service>| {
                 reply.as_ref().map_or((0, false), |service| (service.starts, service.state.is_good()))
             };
@@ -66,16 +77,14 @@ impl Recovery<'_> {
             Ok(())
         })
         .await?;
-        // Without a kubeconfig, readiness is the evidence: an API server is ready only after it has listed all Secrets.
-        let Some(api) = &self.fleet.api else { return Ok(()) };
-        api.count("/api/v1/secrets").await.map(drop).context("reading the Secrets")
+        self.world.read_secrets().await.context("reading the Secrets")
     }
 
     /// Restarts a service, and returns the machines that did so. Those that are off need no restart.
     async fn restart(&self, target: &Target, service: &str) -> Target {
         let mut machines: Vec<Machine> = Vec::new();
         for (machine, reply) in
-            self.send::<Accepted>(target, &ApiRequest::for_service(Verb::Restart, service)).await
+            self.world.send::<Accepted>(target, &ApiRequest::for_service(Verb::Restart, service)).await
         {
             match reply {
                 Ok(_) => machines.push(machine),
@@ -85,13 +94,5 @@ impl Recovery<'_> {
             }
         }
         Target { machines, ..target.clone() }
-    }
-
-    async fn send<T: DeserializeOwned + Send + 'static>(
-        &self,
-        target: &Target,
-        request: &ApiRequest,
-    ) -> Vec<fan_out::Reply<T>> {
-        fan_out::send(target, request, self.connect_timeout).all().await
     }
 }

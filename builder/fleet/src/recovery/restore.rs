@@ -12,11 +12,12 @@ use node_api::reply::{Config, Etcd};
 use node_api::request::EtcdRestoreRequest;
 use progress::{Amount, Outcome};
 
+use super::world::World;
 use super::{READY_WITHIN, Recovery, keys};
-use crate::node::{ApiRequest, Connection, Machine, Target, Upload, running_keys};
+use crate::node::{ApiRequest, Machine, Target, running_keys};
 use crate::wait;
 
-impl Recovery<'_> {
+impl<W: World> Recovery<'_, W> {
     /// Returns the names of the members when the API is ready, and its Secrets can be read.
     pub async fn restore(&self, snapshot: &Path) -> Result<Vec<String>> {
         let members = self.replace_data(snapshot).await?;
@@ -30,7 +31,9 @@ impl Recovery<'_> {
         let members = self.fleet.with_parts(&[Part::Etcd]);
         ensure!(!members.machines.is_empty(), "the cluster has no etcd member");
         let mut old = BTreeSet::new();
-        for (Machine { name, .. }, reply) in self.send::<Etcd>(&members, &ApiRequest::new(Verb::Etcd)).await {
+        for (Machine { name, .. }, reply) in
+            self.world.send::<Etcd>(&members, &ApiRequest::new(Verb::Etcd)).await
+        {
             let hint = "a restore needs all etcd members. If they are lost, run slipway etcd recover";
             let etcd = reply.with_context(|| format!("asking {name}: {hint}"))?;
             old.extend(etcd.member.map(|member| member.id));
@@ -38,12 +41,12 @@ impl Recovery<'_> {
         self.check_keys(snapshot).await?;
         for machine in &members.machines {
             let uploading = || format!("uploading the snapshot to {}", machine.name);
-            self.upload(snapshot, machine).await.with_context(uploading)?;
+            self.world.upload(snapshot, machine).await.with_context(uploading)?;
         }
         let task = self.fleet.progress.task("restore", &members.cluster, Amount::Unknown);
         let id = u64::try_from(Timestamp::now().as_millisecond()).context("reading the clock")?;
         let request = ApiRequest::new(Verb::EtcdRestore).with_body(&EtcdRestoreRequest { id })?;
-        for (machine, reply) in self.send::<Etcd>(&members, &request).await {
+        for (machine, reply) in self.world.send::<Etcd>(&members, &request).await {
             reply
                 .with_context(|| format!("{} has not been restored: run the command again", machine.name))?;
         }
@@ -56,7 +59,7 @@ impl Recovery<'_> {
     /// Refuses a snapshot if a control plane could not decrypt its Secrets.
     async fn check_keys(&self, snapshot: &Path) -> Result<()> {
         let planes = self.fleet.with_parts(&[Part::ControlPlane]);
-        let replies = self.send::<Config>(&planes, &ApiRequest::new(Verb::Config)).await;
+        let replies = self.world.send::<Config>(&planes, &ApiRequest::new(Verb::Config)).await;
         let configs: Vec<Config> = replies.into_iter().filter_map(|(_, reply)| reply.ok()).collect();
         ensure!(!configs.is_empty(), "no control plane answers, so nothing was changed: switch one on");
         let needed = File::open(snapshot).and_then(keys::newest);
@@ -75,20 +78,12 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    async fn upload(&self, snapshot: &Path, machine: &Machine) -> Result<()> {
-        let file = File::open(snapshot)?;
-        let length = file.metadata()?.len();
-        let task = self.fleet.progress.task("upload", &machine.name, Amount::Bytes(length));
-        let mut connection = Connection::open(&self.fleet.target, machine, self.connect_timeout).await?;
-        connection.upload::<Etcd>(Verb::EtcdUpload, Upload::new(file, length, Some(task))).await.map(drop)
-    }
-
     /// Fails unless all members have a quorum and other IDs than the `old` ones.
     async fn has_quorum(&self, members: &Target, old: &BTreeSet<String>) -> Result<()> {
         let is_ready = |etcd: &Etcd| {
             etcd.member.as_ref().is_some_and(|member| member.has_leader && !old.contains(&member.id))
         };
-        let replies = self.send::<Etcd>(members, &ApiRequest::new(Verb::Etcd)).await;
+        let replies = self.world.send::<Etcd>(members, &ApiRequest::new(Verb::Etcd)).await;
         let missing = replies.iter().filter(|(_, reply)| !reply.as_ref().is_ok_and(is_ready));
         let missing: Vec<&str> = missing.map(|(machine, _)| machine.name.as_str()).collect();
         ensure!(

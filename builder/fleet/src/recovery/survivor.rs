@@ -6,10 +6,10 @@ use node_api::Verb;
 use node_api::reply::Etcd;
 use progress::{Amount, Outcome};
 
+use super::world::World;
 use super::{READY_WITHIN, Recovery};
 use crate::node::fan_out::Reply;
-use crate::node::{ApiRequest, Machine};
-use crate::rollout::fleet::ask;
+use crate::node::{ApiRequest, Machine, Target};
 use crate::wait;
 
 /// The member that stays, and the names of the others.
@@ -19,17 +19,20 @@ pub struct Survivor {
     pub lost: Vec<String>,
 }
 
-impl Recovery<'_> {
+impl<W: World> Recovery<'_, W> {
     /// Chooses the member with this name, or the only one that answers.
     pub async fn survivor(&self, name: Option<&str>) -> Result<Survivor> {
         let members = self.fleet.with_parts(&[Part::Etcd]);
-        choose(&self.send::<Etcd>(&members, &ApiRequest::new(Verb::Etcd)).await, name)
+        choose(&self.world.send::<Etcd>(&members, &ApiRequest::new(Verb::Etcd)).await, name)
     }
 
     /// Returns when the API is ready, and its Secrets can be read.
     pub async fn recover(&self, Survivor { machine, .. }: &Survivor) -> Result<()> {
         let task = self.fleet.progress.task("recover", &machine.name, Amount::Unknown);
-        let ask = async |verb| ask::<Etcd>(&self.fleet.target, machine, verb).await;
+        let target = Target { machines: vec![machine.clone()], ..self.fleet.target.clone() };
+        let ask = async |verb| {
+            self.world.send::<Etcd>(&target, &ApiRequest::new(verb)).await.pop().context("no reply")?.1
+        };
         task.message("checking for 30 s that the quorum does not return");
         ask(Verb::EtcdRecover).await.with_context(|| format!("asking {}", machine.name))?;
         task.message("waiting for a quorum");

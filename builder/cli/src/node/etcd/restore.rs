@@ -27,7 +27,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         "a restore replaces the data of all members: leave --node out"
     );
     snapshot::open(&args.file)?;
-    let recovery = Recovery { fleet: &fleet, connect_timeout: args.target.connect_timeout() };
+    let recovery = Recovery::new(&fleet, args.target.connect_timeout());
     let names = runtime()?.block_on(recovery.restore(&args.file))?;
     if context.json {
         return print::line(json!({ "restored": names }));

@@ -47,7 +47,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             new: BTreeSet::new(),
             progress: context.progress.clone(),
         };
-        runtime()?.block_on(Recovery { fleet: &fleet, connect_timeout: CONNECT_TIMEOUT }.drill(&args.file))
+        runtime()?.block_on(Recovery::new(&fleet, CONNECT_TIMEOUT).drill(&args.file))
     })?;
     if context.json {
         return print::line(json!(contents));
