@@ -41,7 +41,7 @@ pub fn trials() -> Vec<Trial> {
         trial("a_machine_rolls_back_without_the_command_and_after_a_power_cut", unattended),
         trial("a_config_repairs_a_machine_that_has_booted_with_a_bad_one", repaired),
         trial("the_policy_of_the_cpu_manager_changes_both_ways", cpu_manager),
-        trial("a_label_restarts_only_kubelets", label),
+        trial("a_label_restarts_no_program", label),
         trial("bad_flags_reach_one_machine", |cluster| bad_values(cluster, "flags.")),
         trial("bad_config_fields_reach_one_machine", |cluster| bad_values(cluster, "config.")),
         trial("bad_files_reach_one_machine", |cluster| bad_values(cluster, "files.")),
@@ -167,7 +167,10 @@ fn label(cluster: &Cluster) -> Result<()> {
     let started = Instant::now();
     let printed = change(cluster, &["apply"])?;
     println!("a label on three machines: {:.1} s", started.elapsed().as_secs_f64());
-    ensure!(printed.matches(", restarted kubelet\n").count() == MACHINES.len(), "{printed}");
+    ensure!(
+        printed.matches("uses config").count() == MACHINES.len() && !printed.contains("restarted"),
+        "{printed}"
+    );
     wait::until("all Nodes have the label", TIMEOUT, || {
         let nodes = cluster.kubectl(&["get", "nodes", "--selector=disk=ssd", "--output=name"])?;
         ensure!(nodes.lines().count() == MACHINES.len(), "{nodes}");

@@ -25,8 +25,8 @@ use jiff::Timestamp;
 use machine_config::MachineConfig;
 use node_api::Verb;
 use node_api::reply::{
-    Certificates, Config, ConfigChange, Etcd, EtcdMember, Memory, Network, Services, Stage, Status, Upgrade,
-    UpgradePhase,
+    Certificates, Config, ConfigChange, ConfigTrial, Etcd, EtcdMember, Memory, Network, Services, Stage,
+    Status, TrialPhase, Upgrade, UpgradePhase,
 };
 use progress::Progress;
 use rustls::ServerConfig;
@@ -38,6 +38,9 @@ use tokio_rustls::TlsAcceptor;
 
 /// Workers, besides two load balancers, three members of etcd and three control planes.
 const WORKERS: usize = 292;
+
+/// A lab's machine restarts its agents for a label in this time: see `trials::a_label_restarts_no_program`.
+const TRIAL: Duration = Duration::from_secs(1);
 
 /// Connections to all machines.
 #[derive(Debug, Default)]
@@ -53,6 +56,7 @@ struct Machine {
     role: String,
     serial: AtomicU64,
     first_config: Config,
+    trial_began: Mutex<Option<Instant>>,
 }
 
 fn json(value: &impl Serialize) -> Bytes {
@@ -78,6 +82,7 @@ impl Machine {
                     .find_map(|line| line.split_once(" serial ")?.1.split(' ').next()?.parse().ok())
                     .unwrap();
                 self.serial.store(new, Ordering::Relaxed);
+                *self.trial_began.lock().unwrap() = Some(Instant::now());
                 json(&ConfigChange {
                     serial: new,
                     changes: new > serial,
@@ -108,6 +113,8 @@ impl Machine {
     }
 
     fn status(&self, serial: u64) -> Status {
+        let is_on_trial = self.trial_began.lock().unwrap().is_some_and(|began| began.elapsed() < TRIAL);
+        let trial = ConfigTrial { serial, phase: TrialPhase::Trial, reason: String::new(), log: Vec::new() };
         Status {
             machine: self.name.clone(),
             role: self.role.clone(),
@@ -125,7 +132,7 @@ impl Machine {
             load: [0.0; 3],
             pressure: Vec::new(),
             config_serial: Some(serial),
-            config_trial: None,
+            config_trial: is_on_trial.then_some(trial),
             next_event: 0,
         }
     }
@@ -160,6 +167,7 @@ async fn serve(config: &MachineConfig, connections: Arc<Connections>) -> SocketA
         name: config.header.machine.to_string(),
         role: config.header.role.to_string(),
         serial: AtomicU64::new(config.header.serial),
+        trial_began: Mutex::default(),
         first_config: Config {
             machine: config.header.machine.to_string(),
             cluster: config.header.cluster.to_string(),

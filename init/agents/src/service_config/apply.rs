@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use machine_config::service::{Table, TableError};
 
-use super::changes::affected;
+use super::changes::{affected, differs};
 use super::{File, Readers};
 use crate::restart::{RestartError, restart};
 use node_common::files::{self, FileError};
@@ -30,7 +30,7 @@ pub enum ApplyError {
 pub(crate) fn write_all(files: &[File]) -> Result<BTreeSet<PathBuf>, FileError> {
     let left = files::read_text(Path::new(CHANGED), SERVICES_MAX_BYTES).unwrap_or_default();
     let mut changed: BTreeSet<PathBuf> = left.lines().map(PathBuf::from).collect();
-    let is_changed = |file: &&File| std::fs::read(&file.path).is_ok_and(|bytes| bytes != file.bytes);
+    let is_changed = |file: &&File| std::fs::read(&file.path).is_ok_and(|old| differs(file, &old));
     changed.extend(files.iter().filter(is_changed).map(|file| file.path.clone()));
     let text: String = changed.iter().map(|path| format!("{}\n", path.display())).collect();
     write(Readers::Root, Path::new(CHANGED), text.as_bytes())?;

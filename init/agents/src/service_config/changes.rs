@@ -6,10 +6,33 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use machine_config::service::{Overlay, Ready, Table, Unit};
+use serde_json::{Map, Value};
 
 use super::{File, KUBELET_KUBECONFIG};
 use crate::restart::Changed;
 use node_common::paths;
+
+/// Whether a file differs from its `old` contents for a running program. A kubelet uses labels and taints only to
+/// create its Node; afterwards, the cluster agent sets them.
+pub(super) fn differs(file: &File, old: &[u8]) -> bool {
+    if file.path == Path::new(paths::OVERLAYS).join("kubelet") {
+        let without_labels = |bytes| {
+            let mut overlay = Overlay::decode(bytes).ok()?;
+            overlay.arguments.retain(|argument| !argument.starts_with("--node-labels="));
+            Some(overlay)
+        };
+        without_labels(old) != without_labels(&file.bytes)
+    } else if file.path == Path::new(paths::KUBERNETES).join("kubelet.json") {
+        let without_taints = |bytes| {
+            let mut fields: Map<String, Value> = serde_json::from_slice(bytes).ok()?;
+            fields.remove("registerWithTaints");
+            Some(fields)
+        };
+        without_taints(old) != without_taints(&file.bytes)
+    } else {
+        old != file.bytes
+    }
+}
 
 /// `changed` are files that existed and have other contents now.
 pub(super) fn affected(table: &Table, files: &[File], changed: &BTreeSet<PathBuf>) -> BTreeSet<Changed> {
@@ -84,7 +107,7 @@ mod tests {
         let [before, after] =
             [before, after].map(|config| render(config, NodeIdentity::Certificate, 8192).files);
         let is_changed =
-            |file: &&File| before.iter().any(|old| old.path == file.path && old.bytes != file.bytes);
+            |file: &&File| before.iter().any(|old| old.path == file.path && differs(file, &old.bytes));
         let changed = after.iter().filter(is_changed).map(|file| file.path.clone()).collect();
         let affected = affected(&table(names), &after, &changed);
         affected.iter().map(|it| format!("{}{}", it.service, if it.arguments { "*" } else { "" })).collect()
@@ -138,8 +161,19 @@ mod tests {
         after.parts.control_plane.as_mut().unwrap().kubernetes_ca = crate::fixture::authority("kubernetes");
         let services = ["kube-apiserver", "kube-scheduler", "flannel", "containerd", "wait-etcd"];
         assert_eq!(between(&services, &before, &after), ["flannel", "kube-apiserver", "kube-scheduler"]);
-        after = before.clone();
+    }
+
+    #[test]
+    fn labels_and_taints_do_not_restart_the_kubelet() {
+        let before = config(Part::ControlPlane);
+        let mut after = before.clone();
         after.cluster.machines[2].labels = [("disk".to_owned(), "ssd".to_owned())].into();
-        assert_eq!(between(&["kubelet", "kube-proxy"], &before, &after), ["kubelet*"]);
+        after.cluster.machines[2].taints = ["gpu:NoSchedule".to_owned().try_into().unwrap()].into();
+        assert_eq!(between(&["kubelet"], &before, &after), [""; 0]);
+        let mut flagged = after.clone();
+        flagged.programs.flags.insert("kubelet".to_owned(), vec!["--v=2".to_owned()]);
+        assert_eq!(between(&["kubelet"], &before, &flagged), ["kubelet*"]);
+        after.programs.config.insert("kubelet".to_owned(), "maxPods = 5".parse().unwrap());
+        assert_eq!(between(&["kubelet"], &before, &after), ["kubelet"]);
     }
 }
