@@ -165,7 +165,7 @@ function draw() {
   const { problems, machines, charts } = overview;
   put(find("cluster"), overview.cluster);
   put(find("updated"), clock(overview.time));
-  drawVerdict(problems);
+  drawVerdict(overview);
   find("problems").hidden = problems.length === 0;
   rows(find("problems").querySelector("tbody"), problems.map((problem) => ({
     key: JSON.stringify([problem.text, problem.subjects[0]]),
@@ -213,14 +213,16 @@ const certificate = ({ name, level, days, machines }) => ({
 
 const some = (names) => names.length <= 4 ? names.join(", ") : `${names.slice(0, 3).join(", ")} and ${names.length - 3} more`;
 
-function drawVerdict(problems) {
+function drawVerdict({ problems, machines }) {
   const count = (level) => problems.filter((problem) => problem.level === level).length;
   const [bad, warn] = [count("bad"), count("warn")];
   const plural = (number, word) => `${number} ${word}${number === 1 ? "" : "s"}`;
   const parts = [bad && plural(bad, "problem"), warn && plural(warn, "warning")].filter(Boolean);
   const verdict = find("verdict");
-  verdict.className = bad ? "bad" : warn ? "warn" : "good";
-  put(verdict, parts.join(", ") || "Everything works");
+  // A machine that boots or is being changed has no problem, but does not work yet.
+  const busy = machines.filter((machine) => machine.level !== "good").length;
+  verdict.className = bad ? "bad" : warn ? "warn" : busy ? "busy" : "good";
+  put(verdict, parts.join(", ") || (busy ? `Waiting for ${plural(busy, "machine")}` : "Everything works"));
   put(document.querySelector("title"), `${parts.length ? `(${bad + warn}) ` : ""}${overview.cluster} – Slipway`);
 }
 
