@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
-    /// The link carries no frame in either direction. The network card still has a carrier.
+    /// The link carries no frame in either direction. The NIC still has a carrier.
     Cut,
-    /// One cable, counted from 0, is out. Its card has no carrier.
+    /// One cable, counted from 0, is out. Its NIC has no carrier.
     Unplug { cable: usize },
     /// Frames that the machine sends arrive later, as with `tc qdisc add dev eth0 root netem delay`.
     Delay { milliseconds: u64 },

@@ -1,6 +1,6 @@
 //! Virtual machines on one host and the network between them, without root and without containers.
 //!
-//! A lab is a set of machines (User-mode Linux or QEMU), a learning switch that connects their network cards by unix
+//! A lab is a set of machines (User-mode Linux or QEMU), a learning switch that connects their NICs by unix
 //! sockets, and a supervisor process that owns both. The switch has a built-in port, the gateway, which answers ARP,
 //! ping, DHCP, DNS and SNTP and forwards TCP ports of the host into the lab. This crate does not know what the guests are.
 
@@ -26,8 +26,8 @@ pub use gateway::{Gateway, HostService, Protocol};
 pub use labs::{LabDir, Labs, Listed, SupervisorGuard};
 pub use mac::{Mac, NotAMac};
 pub use machine::{
-    Accelerator, Boot, BootLoader, CRASH_LIMIT, CRASH_WINDOW, Card, Create, Disk, DiskDevice, Firmware,
-    LAB_PREFIX, MachineSpec, MachineStatus, Off, POWER_ON, PowerState, QemuProgram, Selected, kvm_works,
+    Accelerator, Boot, BootLoader, CRASH_LIMIT, CRASH_WINDOW, Create, Disk, DiskDevice, Firmware, LAB_PREFIX,
+    MachineSpec, MachineStatus, NicModel, Off, POWER_ON, PowerState, QemuProgram, Selected, kvm_works,
 };
 pub use network::{CableSpec, Host, Network, Subnet};
 pub use protocol::{ForwardStatus, LabStatus, MachineOrder};

@@ -27,7 +27,7 @@ pub struct Subnet {
     pub routed: bool,
 }
 
-/// A network card of a machine, and the settings of its port of the switch.
+/// A NIC of a machine, and the settings of its port of the switch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct CableSpec {

@@ -83,7 +83,7 @@ pub struct ForwardStatus {
     pub host: SocketAddr,
     /// The address in the lab.
     pub target: SocketAddrV4,
-    /// The machine that has the target address now. A virtual address moves.
+    /// The machine that has the target address now. A VIP moves.
     pub machine: Option<String>,
 }
 

@@ -115,7 +115,7 @@ impl LabSpec {
                     problems.push(format!("there are two machines named {name}"));
                 }
                 if other.mac == machine.mac || other.address == machine.address {
-                    problems.push(format!("{name} and {} share a card or an address", other.name));
+                    problems.push(format!("{name} and {} share a NIC or an address", other.name));
                 }
             }
             let files = match &machine.boot {

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use lab::{
-    Boot, Card, Create, Disk, DriverSpec, Error, Fault, LabName, LabSpec, LabStatus, Labs, Mac, MachineOrder,
-    MachineSpec, Network, Off, PowerState, Selected, SupervisorGuard,
+    Boot, Create, Disk, DriverSpec, Error, Fault, LabName, LabSpec, LabStatus, Labs, Mac, MachineOrder,
+    MachineSpec, Network, NicModel, Off, PowerState, Selected, SupervisorGuard,
 };
 use libtest_mimic::{Arguments, Failed, Trial};
 
@@ -106,7 +106,7 @@ impl Scene {
             memory_mib: 1,
             vcpus: 1,
             mac: Mac([0x52, 0x54, 0, 0x4d, 0, 1]),
-            card: Card::Virtio,
+            nic: NicModel::Virtio,
             bmc: false,
             address: Ipv4Addr::new(10, 77, 0, 10),
             cpu: Some(0),

@@ -23,7 +23,7 @@ const MACHINES: [(&str, &str, u8, u8); 5] = [
     ("worker", "w1", 13, 0x13),
     ("worker", "w2", 14, 0x14),
 ];
-/// The scanner uses its network card.
+/// The scanner uses its NIC.
 const STOPPED: &str = "w2";
 const OUTSIDE: (&str, Ipv4Addr) = ("outside", Ipv4Addr::new(10, 77, 0, 200));
 const NODE_API: u16 = 7443;
@@ -63,9 +63,9 @@ fn scan(shared: &Shared) -> Result<()> {
     shared.cluster.apply(SERVICE)?;
     let status: Value = serde_json::from_str(&cli::run(["lab", "status", lab, "--json"])?)
         .context("reading slipway lab status")?;
-    let card = switch_port(&status, STOPPED)?;
+    let nic = switch_port(&status, STOPPED)?;
     shared.cluster.power("kill", STOPPED)?;
-    let outcome = scan_all(&card);
+    let outcome = scan_all(&nic);
     shared.cluster.power("start", STOPPED)?;
     shared.cluster.kubectl(&["delete", "service", "node-port"])?;
     let client = Client::admin(&shared.cluster.files());
@@ -79,7 +79,7 @@ fn scan(shared: &Shared) -> Result<()> {
     Ok(())
 }
 
-fn scan_all(card: &Path) -> Result<Vec<String>> {
+fn scan_all(nic: &Path) -> Result<Vec<String>> {
     let rules = documented()?;
     let edges = rules.iter().flat_map(|rule| &rule.ports).flat_map(|range| [*range.start(), *range.end()]);
     let ports: BTreeSet<u16> = edges.filter(|port| ![0, u16::MAX].contains(port)).chain(CLOSED).collect();
@@ -89,7 +89,7 @@ fn scan_all(card: &Path) -> Result<Vec<String>> {
     };
 
     let own = MACHINES.iter().find(|(_, name, ..)| *name == STOPPED).context("no such machine")?;
-    let mut scanner = Scanner::connect(card, host(own.2, own.3).mac)?;
+    let mut scanner = Scanner::connect(nic, host(own.2, own.3).mac)?;
     let mut differences = Vec::new();
     for (role, name, address, mac) in MACHINES.into_iter().filter(|(_, name, ..)| *name != STOPPED) {
         let to = host(address, mac);

@@ -35,7 +35,7 @@ pub fn trials() -> Vec<Trial> {
     ]
 }
 
-/// Also has the network card of VMware, and gets its config from a CD.
+/// Also has the NIC of VMware, and gets its config from a CD.
 fn server() -> Result<()> {
     let setup = Setup::described(LAB, |demo| demo.replace("mac = \"52:54:00:4d:00:10\"", ""))?;
     let (disk, cd) = (setup.disk_with_image("disk.img")?, setup.path("config.iso"));
@@ -48,7 +48,7 @@ fn server() -> Result<()> {
     let machine = setup.boot_by_firmware(&[&disk, &cd], &options)?;
     wait::until("QEMU unplugs the cable", TIMEOUT, || machine.fault(&["unplug", "0"]))?;
     fs::write(setup.config(), config)?;
-    // A machine that has chosen the USB card sees a carrier.
+    // A machine that has chosen the USB NIC sees a carrier.
     machine.wait_for_line(&["problem", "52:54:00:4d:00:01", "has no carrier"], 0)?;
     machine.fault(&["--clear"])?;
     machine.wait_for_line(&["machine: up"], 0)?;

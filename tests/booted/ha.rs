@@ -23,7 +23,7 @@ const BALANCERS: [&str; 2] = ["lb1", "lb2"];
 /// Its end, which the examples have in common.
 const VIRTUAL_ADDRESS: &str = ".0.100/32";
 
-/// Two load balancers may have the virtual address until one hears the other's advertisement. These are sent every
+/// Two load balancers may have the VIP until one hears the other's advertisement. These are sent every
 /// 0.8 s; the rest is for a slow host.
 const OVERLAP_MAX: Duration = Duration::from_millis(1500);
 
@@ -86,9 +86,9 @@ fn owner(cluster: &Cluster) -> Result<&'static str> {
     owner_among(cluster, &BALANCERS)
 }
 
-/// The machine with the virtual address. Fails while there are several, or none.
+/// The machine with the VIP. Fails while there are several, or none.
 pub fn owner_among<'a>(cluster: &Cluster, machines: &[&'a str]) -> Result<&'a str> {
-    wait::until("one machine has the virtual address", TIMEOUT, || {
+    wait::until("one machine has the VIP", TIMEOUT, || {
         let mut owners = Vec::new();
         for machine in machines {
             // One of them may be off.
@@ -216,7 +216,7 @@ fn cable_out(cluster: &Cluster) -> Result<()> {
     owner(cluster).map(drop)
 }
 
-/// How long from now on both load balancers have the virtual address.
+/// How long from now on both load balancers have the VIP.
 fn two_owners(cluster: &Cluster) -> Result<Duration> {
     let client = Client::admin(&cluster.files());
     let (start, mut last) = (Instant::now(), Duration::ZERO);
@@ -261,7 +261,7 @@ fn etcd_member(cluster: &Cluster, is_leader: bool) -> Result<String> {
 fn planned_reboots(cluster: &Cluster) -> Result<()> {
     let leader = etcd_member(cluster, true)?;
     for (machine, role) in [
-        (owner(cluster)?, "the load balancer with the virtual address"),
+        (owner(cluster)?, "the load balancer with the VIP"),
         (&leader, "etcd's leader"),
         ("cp1", "a control plane"),
     ] {

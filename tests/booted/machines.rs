@@ -17,12 +17,12 @@ use serde_json::Value;
 /// numbers disks in the order in which they answer.
 const PATHS: [(&str, &[&str], &str); 7] = [
     (
-        "a_disk_image_boots_from_nvme_with_an_intel_network_card",
+        "a_disk_image_boots_from_nvme_with_an_intel_nic",
         &["--boot", "disk", "--disk-bus", "nvme", "--nic", "e1000e"],
         "/dev/nvme",
     ),
     (
-        "a_disk_image_boots_from_ahci_with_an_intel_network_card",
+        "a_disk_image_boots_from_ahci_with_an_intel_nic",
         &["--boot", "disk", "--disk-bus", "ahci", "--nic", "e1000e"],
         "/dev/sd",
     ),

@@ -23,7 +23,7 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Ways to boot, as options of `slipway lab up`, and what the firmware says about itself.
 const PATHS: [(&str, &[&str], &str); 3] = [
     ("a_machine_boots_by_uefi_pxe_and_enrols", &["--boot", "pxe"], "UEFI PXE"),
-    // The ROMs of QEMU's network cards are iPXE.
+    // The ROMs of QEMU's NICs are iPXE.
     ("a_machine_boots_by_bios_pxe_and_enrols", &["--boot", "pxe", "--firmware", "bios"], "iPXE"),
     ("a_machine_boots_by_uefi_http_boot_and_enrols", &["--boot", "http"], "UEFI HTTP boot"),
 ];

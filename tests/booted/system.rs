@@ -1,4 +1,4 @@
-//! Kernel arguments, modules, guest agents and the choice of cards, on a single machine.
+//! Kernel arguments, modules, guest agents and the choice of NICs, on a single machine.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -37,7 +37,7 @@ pub fn trials() -> Vec<Trial> {
 pub fn on_qemu() -> Vec<Trial> {
     vec![
         shared::alone(
-            "system::a_signed_image_has_the_arguments_modules_cards_and_agents_of_its_description",
+            "system::a_signed_image_has_the_arguments_modules_nics_and_agents_of_its_description",
             server,
         ),
         shared::alone("system::a_machine_enrols_over_a_vlan_on_a_bond", enrols),

@@ -1,4 +1,4 @@
-//! Three machines for everything, which share the virtual address.
+//! Three machines for everything, which share the VIP.
 
 use std::time::Duration;
 

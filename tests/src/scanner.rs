@@ -1,4 +1,4 @@
-//! A port scanner on the network card of a stopped machine. It sends packets from any address of the lab.
+//! A port scanner on the NIC of a stopped machine. It sends packets from any address of the lab.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -36,7 +36,7 @@ pub enum Answer {
 
 #[derive(Debug)]
 pub struct Scanner {
-    card: OwnedFd,
+    nic: OwnedFd,
     mac: Mac,
     port: u16,
 }
@@ -56,11 +56,11 @@ impl Scanner {
     /// `socket` is the machine's port of the lab's switch.
     pub fn connect(path: &Path, mac: Mac) -> Result<Self> {
         let doing = || format!("connecting to the switch at {}", path.display());
-        let card = socket(AddressFamily::Unix, SockType::SeqPacket, SockFlag::SOCK_CLOEXEC, None);
-        let card = card.with_context(doing)?;
-        connect(card.as_raw_fd(), &UnixAddr::new(path).with_context(doing)?).with_context(doing)?;
-        setsockopt(&card, ReceiveTimeout, &TimeVal::new(0, 50_000)).with_context(doing)?;
-        Ok(Self { card, mac, port: FIRST_PORT })
+        let nic = socket(AddressFamily::Unix, SockType::SeqPacket, SockFlag::SOCK_CLOEXEC, None);
+        let nic = nic.with_context(doing)?;
+        connect(nic.as_raw_fd(), &UnixAddr::new(path).with_context(doing)?).with_context(doing)?;
+        setsockopt(&nic, ReceiveTimeout, &TimeVal::new(0, 50_000)).with_context(doing)?;
+        Ok(Self { nic, mac, port: FIRST_PORT })
     }
 
     /// Returns the TCP ports of `to` that answer packets from `from`. `open` is a port that must answer: it is asked
@@ -76,7 +76,7 @@ impl Scanner {
         for _ in 0..ATTEMPTS {
             // A connection tracker would recognise the packets of the previous attempt.
             self.port += 1;
-            // Answers to `from` come to this card, even if a machine has the address.
+            // Answers to `from` come to this NIC, even if a machine has the address.
             self.announce(Host { address: from, mac: self.mac }, to)?;
             for port in ports.iter().chain([&open]) {
                 let mut frame = Vec::new();
@@ -118,13 +118,13 @@ impl Scanner {
     }
 
     fn send(&self, frame: &[u8]) -> Result<()> {
-        send(self.card.as_raw_fd(), frame, MsgFlags::MSG_NOSIGNAL).context("sending a packet").map(drop)
+        send(self.nic.as_raw_fd(), frame, MsgFlags::MSG_NOSIGNAL).context("sending a packet").map(drop)
     }
 
     /// Returns none if no packet arrives soon, or another one.
     fn receive(&self, from: Ipv4Addr, to: Ipv4Addr) -> Option<(u16, Answer)> {
         let mut frame = [0; 2048];
-        let length = recv(self.card.as_raw_fd(), &mut frame, MsgFlags::empty()).ok()?;
+        let length = recv(self.nic.as_raw_fd(), &mut frame, MsgFlags::empty()).ok()?;
         let packet = SlicedPacket::from_ethernet(frame.get(..length)?).ok()?;
         let (NetSlice::Ipv4(ip), TransportSlice::Tcp(tcp)) = (packet.net?, packet.transport?) else {
             return None;

@@ -13,13 +13,13 @@ const UEFI_LOADER: &str = "snponly.efi";
 const BIOS_LOADER_WITH_DRIVERS: &str = "ipxe.pxe";
 const UEFI_LOADER_WITH_DRIVERS: &str = "ipxe.efi";
 
-/// The drivers of network cards that iPXE uses.
+/// The drivers of NICs that iPXE uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Drivers {
-    /// They have just loaded iPXE, so they work with the card.
+    /// They have just loaded iPXE, so they work with the NIC.
     #[default]
     OfFirmware,
-    /// They hang on several cards of Dell, HPE and Broadcom, but help where those of the firmware are slow or defective.
+    /// They hang on several NICs of Dell, HPE and Broadcom, but help where those of the firmware are slow or defective.
     OfIpxe,
 }
 

@@ -27,7 +27,7 @@ pub const ENROLLED_DISK: &str = "/run/slipway/enrol/disk.json";
 pub const LOGIND: &str = "/run/slipway/logind/socket";
 /// The kubelet's identity.
 pub const KUBELET_STATE: &str = "/state/kubelet";
-/// The MAC address of the network card that the machine uses.
+/// The MAC address of the NIC that the machine uses.
 pub const USED_NIC: &str = "/state/network/nic";
 /// Exists if this machine has been an etcd member.
 pub const ETCD_MEMBER: &str = "/state/etcd/member";

@@ -1,4 +1,4 @@
-//! How a machine connects to a network: cards, bond, VLAN, MTU and routes.
+//! How a machine connects to a network: NICs, bond, VLAN, MTU and routes.
 //!
 //! The types can hold IPv6 addresses. Descriptions refuse them for now.
 
@@ -21,9 +21,9 @@ pub const DEFAULT_MTU: u32 = 1500;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Link {
-    /// If empty, the machines' network may use any card, and another network shares its card or bond.
+    /// If empty, the machines' network may use any NIC, and another network shares its NIC or bond.
     #[serde(skip_serializing_if = "is_default")]
-    pub cards: Vec<CardSelector>,
+    pub cards: Vec<NicSelector>,
     #[serde(skip_serializing_if = "is_default")]
     pub bond: Bond,
     /// 0 for frames without a tag.
@@ -47,7 +47,7 @@ pub enum Bond {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
-pub enum CardSelector {
+pub enum NicSelector {
     Mac(Mac),
     /// As in sysfs: `0000:03:00.0`.
     Pci(String),
@@ -102,9 +102,9 @@ impl fmt::Display for Traffic {
     }
 }
 
-/// For each link of a machine, the position of the first link with the same cards. The machines' network comes first.
+/// For each link of a machine, the position of the first link with the same NICs. The machines' network comes first.
 #[must_use]
-pub fn card_owners(links: &[&Link]) -> Vec<usize> {
+pub fn nic_owners(links: &[&Link]) -> Vec<usize> {
     let owner = |link: &&Link| links.iter().position(|other| other.cards == link.cards);
     links.iter().map(|link| owner(link).filter(|_| !link.cards.is_empty()).unwrap_or(0)).collect()
 }
@@ -115,11 +115,11 @@ impl Link {
     const BONDS: [(Bond, &str); 3] =
         [(Bond::None, "none"), (Bond::ActiveBackup, "active-backup"), (Bond::Lacp, "802.3ad")];
 
-    /// None if a single card without a tag is enough.
+    /// None if a single NIC without a tag is enough.
     #[must_use]
     pub fn to_argument(&self) -> Option<String> {
         let (_, bond) = Self::BONDS.iter().find(|(bond, _)| *bond == self.bond)?;
-        let cards: String = self.cards.iter().map(|card| format!(",{card}")).collect();
+        let cards: String = self.cards.iter().map(|nic| format!(",{nic}")).collect();
         (self.vlan != 0 || self.bond != Bond::None)
             .then(|| format!("{}{},{bond}{cards}", Self::ARGUMENT, self.vlan))
     }
@@ -131,7 +131,7 @@ impl Link {
         let (vlan, mode) = (fields.next()?.parse().ok()?, fields.next()?);
         let (bond, _) = Self::BONDS.into_iter().find(|(_, name)| *name == mode)?;
         Some(Self {
-            cards: fields.map(|card| card.parse().ok()).collect::<Option<_>>()?,
+            cards: fields.map(|nic| nic.parse().ok()).collect::<Option<_>>()?,
             bond,
             vlan,
             mtu: None,
@@ -139,7 +139,7 @@ impl Link {
     }
 }
 
-impl FromStr for CardSelector {
+impl FromStr for NicSelector {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -175,7 +175,7 @@ pub fn pci_address(text: &str) -> Option<String> {
     }
 }
 
-impl fmt::Display for CardSelector {
+impl fmt::Display for NicSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Mac(mac) => mac.fmt(f),
@@ -184,15 +184,15 @@ impl fmt::Display for CardSelector {
     }
 }
 
-impl TryFrom<String> for CardSelector {
+impl TryFrom<String> for NicSelector {
     type Error = String;
     fn try_from(text: String) -> Result<Self, String> {
         text.parse()
     }
 }
 
-impl From<CardSelector> for String {
-    fn from(selector: CardSelector) -> Self {
+impl From<NicSelector> for String {
+    fn from(selector: NicSelector) -> Self {
         selector.to_string()
     }
 }
@@ -202,22 +202,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cards_are_read_as_tools_print_them() {
+    fn nics_are_read_as_tools_print_them() {
         for text in ["3B:00.1", "0000:3b:00.1", "pci@0000:3b:00.1", "pci-0000:3b:00.1"] {
-            assert_eq!(text.parse(), Ok(CardSelector::Pci("0000:3b:00.1".to_owned())));
+            assert_eq!(text.parse(), Ok(NicSelector::Pci("0000:3b:00.1".to_owned())));
         }
-        assert_eq!("52-54-00-00-00-0A".parse(), Ok(CardSelector::Mac(Mac([0x52, 0x54, 0, 0, 0, 10]))));
+        assert_eq!("52-54-00-00-00-0A".parse(), Ok(NicSelector::Mac(Mac([0x52, 0x54, 0, 0, 0, 10]))));
         for text in ["mlx5_core", "enic", "ena", "8139cp"] {
-            assert_eq!(text.parse(), Ok(CardSelector::Driver(text.to_owned())));
+            assert_eq!(text.parse(), Ok(NicSelector::Driver(text.to_owned())));
         }
         for text in ["eth0", "enp3s0f1", "eno1", "", "52:54:00:00:00", "52-54-00-00-00", "a b"] {
-            assert!(text.parse::<CardSelector>().is_err(), "{text}");
+            assert!(text.parse::<NicSelector>().is_err(), "{text}");
         }
     }
 
     #[test]
     fn a_link_survives_the_kernel_command_line() {
-        let cards = ["ixgbe", "03:00.0"].map(|card| card.parse().unwrap()).into();
+        let cards = ["ixgbe", "03:00.0"].map(|nic| nic.parse().unwrap()).into();
         let link = Link { cards, bond: Bond::Lacp, vlan: 10, mtu: None };
         assert_eq!(link.to_argument().unwrap(), "slipway.link=10,802.3ad,ixgbe,0000:03:00.0");
         assert_eq!(Link::from_cmdline(&format!("quiet {}", link.to_argument().unwrap())), Some(link));

@@ -462,7 +462,7 @@ impl PlainConfig {
 }
 
 impl Network {
-    /// Whether the machine has one card without further settings.
+    /// Whether the machine has one NIC without further settings.
     pub fn is_plain(&self) -> bool {
         is_default(&self.link) && self.extra.is_empty()
     }
@@ -494,7 +494,7 @@ impl Cluster {
         self.machines.iter().filter(move |machine| machine.parts.contains(&part))
     }
 
-    /// The part of the machines that share the virtual address.
+    /// The part of the machines that share the VIP.
     pub fn sharing_part(&self) -> Part {
         if self.with_part(Part::Lb).next().is_some() { Part::Lb } else { Part::ControlPlane }
     }

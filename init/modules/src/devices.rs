@@ -8,7 +8,7 @@ use node_sys::module;
 
 use super::DIRECTORY;
 
-/// The `modalias` of all devices, in the order of their addresses: network cards are numbered as their drivers load.
+/// The `modalias` of all devices, in the order of their addresses: NICs are numbered as their drivers load.
 pub(super) fn modaliases(sysfs: &Path) -> Vec<String> {
     let list = |directory: &Path| {
         let mut paths: Vec<_> =

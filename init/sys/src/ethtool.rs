@@ -1,4 +1,4 @@
-//! Offloads of network cards.
+//! Offloads of NICs.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -17,7 +17,7 @@ struct Value {
     data: u32,
 }
 
-/// Whether the card computes the checksums of the packets that it sends.
+/// Whether the NIC computes the checksums of the packets that it sends.
 pub fn has_tx_checksum(interface: &str) -> io::Result<bool> {
     Ok(call(interface, ETHTOOL_GTXCSUM)? != 0)
 }

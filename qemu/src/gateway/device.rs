@@ -11,7 +11,7 @@ use smoltcp::time::Instant;
 
 use crate::switch::{ETHERNET_HEADER, Fabric};
 
-/// The MTU of every machine's network card.
+/// The MTU of every machine's NIC.
 const MTU: usize = 1500;
 
 #[derive(Debug)]

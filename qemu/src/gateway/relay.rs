@@ -19,7 +19,7 @@ pub(super) const QUEUE: usize = 256;
 /// A client without replies in this time loses its socket.
 const IDLE: Duration = Duration::from_secs(60);
 const CLIENTS_MAX: usize = 256;
-/// Larger than a machine's network card can receive.
+/// Larger than a machine's NIC can receive.
 const DATAGRAM_MAX: usize = 2048;
 
 pub(super) async fn relay(

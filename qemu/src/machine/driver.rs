@@ -24,7 +24,7 @@ pub(crate) struct Invocation {
 }
 
 pub(crate) trait Driver: std::fmt::Debug {
-    /// The framing of its network card.
+    /// The framing of its NIC.
     fn framing(&self) -> Framing;
 
     fn abilities(&self) -> Abilities;
@@ -44,7 +44,7 @@ pub(crate) trait Driver: std::fmt::Debug {
         None
     }
 
-    /// Sets the carrier of a card, unless the guest learns it from the switch.
+    /// Sets the carrier of a NIC, unless the guest learns it from the switch.
     fn set_carrier<'a>(&'a self, _place: &'a Place, _cable: usize, _on: bool) -> Pending<'a, Result<()>> {
         Box::pin(async { Ok(()) })
     }

@@ -29,5 +29,5 @@ pub use qemu::{Accelerator, QemuProgram};
 pub(crate) use reaper::Reaper;
 pub(crate) use runner::Machine;
 pub use runner::{MachineStatus, POWER_ON, PowerState};
-pub use spec::{Boot, Card, Create, Disk, DiskDevice, Firmware, MachineSpec};
+pub use spec::{Boot, Create, Disk, DiskDevice, Firmware, MachineSpec, NicModel};
 pub(crate) use uml::{Uml, longest_socket};

@@ -88,17 +88,17 @@ pub enum DiskDevice {
     UsbStick,
 }
 
-/// The model of the network card. Only QEMU has a choice.
+/// The model of the NIC. Only QEMU has a choice.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Card {
+pub enum NicModel {
     #[default]
     Virtio,
     E1000e,
     Vmxnet3,
 }
 
-impl Card {
+impl NicModel {
     /// Its driver in Linux.
     pub fn driver(self) -> &'static str {
         match self {
@@ -130,7 +130,7 @@ pub enum Boot {
     #[serde(rename_all = "kebab-case")]
     Firmware {
         firmware: Firmware,
-        /// The network card's index.
+        /// The NIC's index.
         #[serde(default)]
         network_boot_index: Option<u8>,
         /// UEFI HTTP boot in place of PXE.
@@ -168,9 +168,9 @@ pub struct MachineSpec {
     pub disks: Vec<Disk>,
     pub memory_mib: u32,
     pub mac: Mac,
-    #[serde(default)]
-    pub card: Card,
-    /// Has the USB network card of a server's management controller: with a carrier, and connected to nothing. Needs QEMU.
+    #[serde(default, rename = "card")]
+    pub nic: NicModel,
+    /// Has the USB NIC of a server's management controller: with a carrier, and connected to nothing. Needs QEMU.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bmc: bool,
     /// DHCP reserves it for the machine.

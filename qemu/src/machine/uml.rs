@@ -68,10 +68,10 @@ impl Driver for Uml {
             arguments.push(option(&format!("ubd{number}{flag}="), &place.disk(disk)));
         }
         for (number, cable) in spec.cables().iter().enumerate() {
-            let mut card = option(&format!("vec{number}:transport=bess,dst="), &place.cable(number));
-            card.push(format!(",mac={}", cable.mac));
-            card.push(cable.mtu.map(|mtu| format!(",mtu={mtu}")).unwrap_or_default());
-            arguments.push(card);
+            let mut nic = option(&format!("vec{number}:transport=bess,dst="), &place.cable(number));
+            nic.push(format!(",mac={}", cable.mac));
+            nic.push(cable.mtu.map(|mtu| format!(",mtu={mtu}")).unwrap_or_default());
+            arguments.push(nic);
         }
         // `quiet` hides the messages of User-mode Linux about its host. The guest's own log level follows.
         arguments.extend(["con=null", "con0=null,fd:1", "quiet"].map(OsString::from));
@@ -152,7 +152,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::super::boot_loader::Selected;
-    use super::super::spec::{Card, Disk};
+    use super::super::spec::{Disk, NicModel};
     use super::*;
     use crate::Mac;
 
@@ -169,7 +169,7 @@ mod tests {
             ],
             memory_mib: 1536,
             mac: Mac([0x52, 0x54, 0, 0x4d, 0, 1]),
-            card: Card::Virtio,
+            nic: NicModel::Virtio,
             bmc: false,
             address: Ipv4Addr::new(10, 77, 0, 21),
             cpu: Some(1),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_has_the_disks_in_order_and_the_card_on_our_switch() {
+    fn the_command_line_has_the_disks_in_order_and_the_nic_on_our_switch() {
         let boot = Boot::Kernel {
             kernel: "/k/linux".into(),
             initramfs: "/i/initramfs".into(),

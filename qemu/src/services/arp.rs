@@ -6,7 +6,7 @@ use etherparse::{ArpEthIpv4Packet, ArpOperation, ArpPacketSlice, PacketBuilder};
 
 use crate::{Mac, Network};
 
-/// The sender of an ARP packet: its address and its card.
+/// The sender of an ARP packet: its address and its NIC.
 pub(super) fn sender(packet: &ArpPacketSlice<'_>) -> Option<(Ipv4Addr, Mac)> {
     let packet = packet.to_packet().try_eth_ipv4().ok()?;
     Some((packet.sender_ipv4_addr(), Mac(packet.sender_mac)))

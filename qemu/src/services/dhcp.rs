@@ -22,9 +22,9 @@ pub(super) fn answer(request: &[u8], network: &Network) -> Option<Answer> {
     if request.opcode() != Opcode::BootRequest {
         return None;
     }
-    let card = Mac(request.chaddr().try_into().ok()?);
-    let Some(host) = network.host(card) else {
-        tracing::debug!(%card, "DHCP request of an unknown card");
+    let nic = Mac(request.chaddr().try_into().ok()?);
+    let Some(host) = network.host(nic) else {
+        tracing::debug!(%nic, "DHCP request of an unknown NIC");
         return None;
     };
     let kind = decide(&request, host, network)?;
@@ -123,7 +123,7 @@ mod tests {
     const W1_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 21);
 
     #[test]
-    fn a_known_card_is_offered_its_own_address_with_router_names_and_time() {
+    fn a_known_nic_is_offered_its_own_address_with_router_names_and_time() {
         let offer = reply(&request(MessageType::Discover, W1, None)).unwrap();
         assert_eq!(offer.opts().msg_type(), Some(MessageType::Offer));
         assert_eq!(offer.yiaddr(), W1_ADDRESS);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_cards_releases_and_requests_to_other_servers_get_no_reply() {
+    fn unknown_nics_releases_and_requests_to_other_servers_get_no_reply() {
         assert!(reply(&request(MessageType::Discover, [2; 6], None)).is_none());
         assert!(reply(&request(MessageType::Release, W1, None)).is_none());
         let mut message = Message::default();

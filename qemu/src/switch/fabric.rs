@@ -81,7 +81,7 @@ pub(crate) struct Fabric {
     ports: Vec<Port>,
     table: Table,
     faults: LinkFaults,
-    /// The card behind each address: reservations, and what ARP announced since. A shared address moves that way.
+    /// The NIC behind each address: reservations, and what ARP announced since. A shared address moves that way.
     neighbours: HashMap<Ipv4Addr, Mac>,
     pcap: Option<Pcap>,
     inbox: VecDeque<Vec<u8>>,

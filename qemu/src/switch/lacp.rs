@@ -12,7 +12,7 @@ const PRIORITY: [u8; 2] = [0x80, 0];
 const STATE: u8 = 0x3f;
 const COLLECTING: u8 = 0x10;
 
-/// System, key, port and state of a machine's card.
+/// System, key, port and state of a machine's NIC.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Actor([u8; 18]);
 
@@ -21,7 +21,7 @@ impl Actor {
         Some(Self(*frame.get(12..)?.strip_prefix(&KIND)?.strip_prefix(&[1, 20])?.first_chunk()?))
     }
 
-    /// Whether the card accepts frames.
+    /// Whether the NIC accepts frames.
     pub(super) fn is_collecting(self) -> bool {
         self.0[14] & COLLECTING != 0
     }

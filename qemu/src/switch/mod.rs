@@ -68,7 +68,7 @@ impl Switch {
         Ok(Switch { fabric, tasks, tap: None })
     }
 
-    /// Adds a port, which listens at `path` for the machine's network card.
+    /// Adds a port, which listens at `path` for the machine's NIC.
     pub fn open_port(&mut self, name: &str, path: &Path, framing: Framing, cable: &CableSpec) -> Result<()> {
         let kind = match framing {
             Framing::Stream => SocketType::STREAM,

@@ -1,4 +1,4 @@
-//! The MAC address table of the switch. Entries do not age: they go when a cable is unplugged or a card moves.
+//! The MAC address table of the switch. Entries do not age: they go when a cable is unplugged or a NIC moves.
 
 use std::collections::HashMap;
 
@@ -23,7 +23,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Records the port of a frame's source. A card that moved is followed at once, since failover depends on it.
+    /// Records the port of a frame's source. A NIC that moved is followed at once, since failover depends on it.
     pub(super) fn learn(&mut self, source: Mac, port: PortId) {
         if source.is_multicast() {
             return;
@@ -41,9 +41,9 @@ impl Table {
         }
     }
 
-    /// The port of a card that has sent a frame.
-    pub(super) fn port(&self, card: Mac) -> Option<PortId> {
-        self.ports.get(&card).copied()
+    /// The port of a NIC that has sent a frame.
+    pub(super) fn port(&self, nic: Mac) -> Option<PortId> {
+        self.ports.get(&nic).copied()
     }
 
     /// Removes the entries of an unplugged port.
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_card_that_moves_is_followed_and_a_lost_cable_is_forgotten() {
+    fn a_nic_that_moves_is_followed_and_a_lost_cable_is_forgotten() {
         let mut table = Table::default();
         table.learn(A, P1);
         table.learn(A, P2);

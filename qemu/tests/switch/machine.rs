@@ -47,7 +47,7 @@ impl Drop for TcpMachine {
 
 /// A machine's TCP/IP stack.
 struct Stack {
-    card: Card,
+    nic: Nic,
     interface: Interface,
     sockets: SocketSet<'static>,
     started: Instant,
@@ -55,13 +55,13 @@ struct Stack {
 
 impl Stack {
     fn new(cable: Cable, number: u8) -> Self {
-        let mut card = Card { cable, received: VecDeque::new() };
+        let mut nic = Nic { cable, received: VecDeque::new() };
         let config = Config::new(HardwareAddress::Ethernet(EthernetAddress(mac(number).0)));
-        let mut interface = Interface::new(config, &mut card, smoltcp::time::Instant::ZERO);
+        let mut interface = Interface::new(config, &mut nic, smoltcp::time::Instant::ZERO);
         interface.update_ip_addrs(|list| {
             list.push(IpCidr::new(IpAddress::Ipv4(address(number)), 24)).unwrap();
         });
-        Stack { card, interface, sockets: SocketSet::new(Vec::new()), started: Instant::now() }
+        Stack { nic, interface, sockets: SocketSet::new(Vec::new()), started: Instant::now() }
     }
 
     fn add_socket(&mut self) -> SocketHandle {
@@ -70,9 +70,9 @@ impl Stack {
     }
 
     fn receive(&mut self) {
-        while let Some(frame) = self.card.cable.receive_within(Duration::from_millis(1)) {
-            self.card.received.push_back(frame);
-            if self.card.received.len() >= 32 {
+        while let Some(frame) = self.nic.cable.receive_within(Duration::from_millis(1)) {
+            self.nic.received.push_back(frame);
+            if self.nic.received.len() >= 32 {
                 break;
             }
         }
@@ -81,7 +81,7 @@ impl Stack {
 
     fn poll(&mut self) {
         let now = smoltcp::time::Instant::from_millis(self.started.elapsed().as_millis() as i64);
-        self.interface.poll(now, &mut self.card, &mut self.sockets);
+        self.interface.poll(now, &mut self.nic, &mut self.sockets);
     }
 }
 
@@ -135,7 +135,7 @@ fn echo(socket: &mut tcp::Socket<'_>, port: u16, echoed: &AtomicUsize) {
     }
 }
 
-struct Card {
+struct Nic {
     cable: Cable,
     received: VecDeque<Vec<u8>>,
 }
@@ -144,7 +144,7 @@ struct Received(Vec<u8>);
 
 struct Room<'a>(&'a mut Cable);
 
-impl Device for Card {
+impl Device for Nic {
     type RxToken<'a> = Received;
     type TxToken<'a> = Room<'a>;
 

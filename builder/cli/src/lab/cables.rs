@@ -1,4 +1,4 @@
-//! Gives a lab the subnets, cards and cables that a cluster's description expects.
+//! Gives a lab the subnets, NICs and cables that a cluster's description expects.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -6,8 +6,8 @@ use anyhow::{Context as _, Result, bail};
 use fleet::cluster::Plan;
 use fleet::cluster::description::PlannedMachine;
 use ipnet::IpNet;
-use lab::{CableSpec, Card, Mac, Subnet};
-use machine_config::link::{Bond, CardSelector, DEFAULT_MTU, Link, card_owners};
+use lab::{CableSpec, Mac, NicModel, Subnet};
+use machine_config::link::{Bond, DEFAULT_MTU, Link, NicSelector, nic_owners};
 
 /// The subnets besides the first one.
 pub(super) fn subnets(plan: &Plan) -> Vec<Subnet> {
@@ -30,7 +30,7 @@ pub(super) fn of(
     plan: &Plan,
     index: usize,
     machine: &PlannedMachine,
-    model: Option<Card>,
+    model: Option<NicModel>,
 ) -> Result<Vec<CableSpec>> {
     let network = plan.network.of(machine);
     let extra = network.extra.iter().filter_map(|extra| match extra.address {
@@ -38,7 +38,7 @@ pub(super) fn of(
         IpNet::V6(_) => None,
     });
     let all: Vec<(&Link, Ipv4Addr)> = [(&network.link, network.address)].into_iter().chain(extra).collect();
-    let owners = card_owners(&all.iter().map(|(link, _)| *link).collect::<Vec<_>>());
+    let owners = nic_owners(&all.iter().map(|(link, _)| *link).collect::<Vec<_>>());
     let number = u16::try_from(index + 1).context("numbering the machines")?;
     let [high, low] = number.to_be_bytes();
     let mut cables: Vec<CableSpec> = Vec::new();
@@ -47,9 +47,8 @@ pub(super) fn of(
             all.iter().zip(&owners).filter(|(_, other)| **other == owner).map(|(network, _)| network);
         let first = u8::try_from(cables.len()).context("numbering the cables")?;
         let own = machine.mac.filter(|_| owner == 0).map(|mac| Mac(mac.0));
-        let cards =
-            cards(link, own, model).with_context(|| format!("making the cards of {}", machine.name))?;
-        cables.extend((first..=u8::MAX).zip(cards).map(|(n, (mac, slot))| CableSpec {
+        let nics = nics(link, own, model).with_context(|| format!("making the NICs of {}", machine.name))?;
+        cables.extend((first..=u8::MAX).zip(nics).map(|(n, (mac, slot))| CableSpec {
             mac: mac.unwrap_or(Mac([0x52, 0x54, n, 0x4d, high, low])),
             slot,
             mtu: sharing.clone().filter_map(|(link, _)| link.mtu).max().filter(|mtu| *mtu > DEFAULT_MTU),
@@ -60,31 +59,31 @@ pub(super) fn of(
     Ok(cables)
 }
 
-/// The MAC address and PCI slot of each card, where the description names them.
-fn cards(link: &Link, first: Option<Mac>, model: Option<Card>) -> Result<Vec<(Option<Mac>, Option<u8>)>> {
-    let driver = model.map(Card::driver);
-    let (mut cards, mut takes_any) = (Vec::new(), link.cards.is_empty());
+/// The MAC address and PCI slot of each NIC, where the description names them.
+fn nics(link: &Link, first: Option<Mac>, model: Option<NicModel>) -> Result<Vec<(Option<Mac>, Option<u8>)>> {
+    let driver = model.map(NicModel::driver);
+    let (mut nics, mut takes_any) = (Vec::new(), link.cards.is_empty());
     for selector in &link.cards {
         match selector {
-            CardSelector::Mac(mac) => cards.push((Some(Mac(mac.0)), None)),
-            CardSelector::Pci(address) if model.and(slot(address)).is_some() => {
-                cards.push((None, slot(address)))
+            NicSelector::Mac(mac) => nics.push((Some(Mac(mac.0)), None)),
+            NicSelector::Pci(address) if model.and(slot(address)).is_some() => {
+                nics.push((None, slot(address)))
             }
-            CardSelector::Driver(name) if Some(name.as_str()) == driver => takes_any = true,
+            NicSelector::Driver(name) if Some(name.as_str()) == driver => takes_any = true,
             other => bail!(
-                "labs have no card {other}: in a copy of the description, use MAC addresses or leave `cards` out. With \
+                "labs have no NIC {other}: in a copy of the description, use MAC addresses or leave `cards` out. With \
                  --driver qemu, the driver of --nic and 00:10.0 to 00:1e.0 work, too"
             ),
         }
     }
     if first.is_some() {
-        cards.retain(|(mac, _)| *mac != first);
-        cards.insert(0, (first, None));
+        nics.retain(|(mac, _)| *mac != first);
+        nics.insert(0, (first, None));
     }
     if takes_any {
-        cards.resize(cards.len().max(if link.bond == Bond::None { 1 } else { 2 }), (None, None));
+        nics.resize(nics.len().max(if link.bond == Bond::None { 1 } else { 2 }), (None, None));
     }
-    Ok(cards)
+    Ok(nics)
 }
 
 /// Other devices have the lower slots and the last one.

@@ -34,7 +34,7 @@ struct Groups(Vec<Vec<String>>);
 enum Verb {
     /// Cut the machine's network link
     Cut,
-    /// Unplug one cable of the machine, so that its card has no carrier
+    /// Unplug one cable of the machine, so that its NIC has no carrier
     Unplug {
         /// Number of the cable, from 0. Those of the machines' network come first
         #[arg(default_value_t = 0)]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use lab::{Accelerator, Boot, Card, Create, Disk, DiskDevice, DriverSpec, Firmware, QemuProgram};
+use lab::{Accelerator, Boot, Create, Disk, DiskDevice, DriverSpec, Firmware, NicModel, QemuProgram};
 use machine_config::RoleName;
 
 use super::artifacts::Artifacts;
@@ -69,10 +69,10 @@ pub struct HardwareArgs {
     /// Bus of the disks. Default: virtio
     #[arg(long, value_enum, value_name = "BUS")]
     disk_bus: Option<DiskBus>,
-    /// Model of the network cards. Default: virtio
+    /// Model of the NICs. Default: virtio
     #[arg(long, value_enum, value_name = "MODEL")]
     nic: Option<Nic>,
-    /// Add the USB network card of a server's management controller, which has a carrier and leads nowhere
+    /// Add the USB NIC of a server's management controller, which has a carrier and leads nowhere
     #[arg(long)]
     pub bmc: bool,
     /// Take the UEFI firmware from this directory, which has OVMF_CODE_4M.fd and OVMF_VARS_4M.fd. Default: that of QEMU
@@ -118,11 +118,11 @@ impl HardwareArgs {
         self.boot.is_some()
     }
 
-    pub fn card(&self) -> Card {
+    pub fn nic(&self) -> NicModel {
         match self.nic {
-            None | Some(Nic::Virtio) => Card::Virtio,
-            Some(Nic::E1000e) => Card::E1000e,
-            Some(Nic::Vmxnet3) => Card::Vmxnet3,
+            None | Some(Nic::Virtio) => NicModel::Virtio,
+            Some(Nic::E1000e) => NicModel::E1000e,
+            Some(Nic::Vmxnet3) => NicModel::Vmxnet3,
         }
     }
 

@@ -82,16 +82,16 @@ pub fn describe(
         )?;
         let needed = usual_mib(machine) + hardware::boot_mib(&start);
         let (boot, disks) = start;
-        let model = matches!(options.driver, DriverSpec::Qemu { .. }).then(|| options.hardware.card());
+        let model = matches!(options.driver, DriverSpec::Qemu { .. }).then(|| options.hardware.nic());
         let cables = cables::of(plan, *index, machine, model)?;
         machines.push(MachineSpec {
             name: machine.name.to_string(),
             boot,
             memory_mib: options.memory.get(machine.name.as_str()).copied().unwrap_or(needed),
             disks,
-            mac: cables.first().context("a machine has no network card")?.mac,
+            mac: cables.first().context("a machine has no NIC")?.mac,
             cables,
-            card: options.hardware.card(),
+            nic: options.hardware.nic(),
             bmc: options.hardware.bmc,
             address: machine.address,
             cpu,
@@ -139,7 +139,7 @@ fn memory(part: Part) -> u32 {
     }
 }
 
-/// The address of the Kubernetes API. If the endpoint is a name: the virtual address, or else the first load balancer,
+/// The address of the Kubernetes API. If the endpoint is a name: the VIP, or else the first load balancer,
 /// or else the first control plane.
 fn api(plan: &Plan) -> Option<SocketAddrV4> {
     let machine = || plan.with_part(Part::Lb).chain(plan.with_part(Part::ControlPlane)).next();

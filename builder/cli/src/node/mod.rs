@@ -101,9 +101,9 @@ pub enum Verb {
     Shutdown(power::Args),
     /// Return a machine to the state before its first config.
     Reset(reset::Args),
-    /// Upgrade machines. A machine that is not healthy afterwards goes back by itself.
+    /// Upgrade machines. A machine that is not healthy afterwards rolls back by itself.
     Upgrade(upgrade::Args),
-    /// Go back to the version before the last upgrade.
+    /// Roll back to the version before the last upgrade.
     Rollback(upgrade::RollbackArgs),
     /// Watch machines, services, logs and events, on the terminal or in a browser.
     Dashboard(dashboard::Args),

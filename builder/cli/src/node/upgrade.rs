@@ -120,7 +120,7 @@ pub(super) fn roll_back(args: &RollbackArgs, context: &Context) -> Result<()> {
     // Clients depend on several machines, and kubelets must not be newer than API servers.
     ensure!(
         !args.target.is_all(),
-        "only single machines can go back: sign the old updates again with `slipway keys sign`, and upgrade to them"
+        "only single machines can roll back: sign the old updates again with `slipway keys sign`, and upgrade to them"
     );
     let selected = args.target.target()?;
     let mut fleet = selected.fleet(context)?;

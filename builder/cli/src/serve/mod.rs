@@ -43,7 +43,7 @@ pub struct Args {
     /// Add an argument to the kernel's command line; repeat for more
     #[arg(long, value_name = "ARGUMENT")]
     kernel_argument: Vec<String>,
-    /// Let iPXE use its own drivers for network cards. Default: those of the machine's firmware
+    /// Let iPXE use its own drivers for NICs. Default: those of the machine's firmware
     #[arg(long)]
     ipxe_drivers: bool,
     /// Approve the machine with this code on its console; repeat for more

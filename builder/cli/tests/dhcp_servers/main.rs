@@ -50,10 +50,7 @@ fn main() -> ExitCode {
         ]
     });
     let others = [
-        trial(
-            "a_static_address_goes_to_the_card_with_a_cable",
-            a_static_address_goes_to_the_card_with_a_cable,
-        ),
+        trial("a_static_address_goes_to_the_nic_with_a_cable", a_static_address_goes_to_the_nic_with_a_cable),
         trial("a_refused_route_does_not_block_the_others", a_refused_route_does_not_block_the_others),
         trial("the_program_on_the_port_is_named", the_program_on_the_port_is_named),
     ];
@@ -198,7 +195,7 @@ role = "control-plane"
 address = "10.99.0.23"
 "#;
 
-fn a_static_address_goes_to_the_card_with_a_cable(site: &mut Site) {
+fn a_static_address_goes_to_the_nic_with_a_cable(site: &mut Site) {
     let _agent = network_agent(site, r#"{ mode = "static", subnet = "10.99.0.21/24" }"#);
     assert!(site.run(Host::Machine, "ip -4 address show eth1").contains("inet 10.99.0.21/24"));
     site.run(Host::Server, "ip link set srv0 down");

@@ -85,7 +85,7 @@ async fn confirm(
         let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
         ensure!(!had_quorum || has_quorum(&mut connection).await, "its etcd member has lost the others");
         let change: ConfigChange = connection.document(request).await?;
-        ensure!(change.confirm_within_ms.is_none(), "it has not found its card or address");
+        ensure!(change.confirm_within_ms.is_none(), "it has not found its NIC or address");
         Ok(ConfigChange { changes: true, ..change })
     };
     let mut why = anyhow!("no time was left");

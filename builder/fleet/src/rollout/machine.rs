@@ -13,7 +13,7 @@ pub struct Machine {
     pub parts: BTreeSet<Part>,
     /// The parts that work. The cluster lacks them while the machine restarts.
     pub serving: BTreeSet<Part>,
-    /// Leads etcd, or has the virtual address.
+    /// Leads etcd, or has the VIP.
     pub is_leader: bool,
     /// Whether the machine was ever a part of the cluster. Others need not wait for a new one.
     pub has_joined: bool,

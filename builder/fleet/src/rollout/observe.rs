@@ -82,8 +82,8 @@ async fn look(
     (found, member)
 }
 
-/// Whether a network card has an address of this machine only, as virtual addresses are, besides an ordinary one. Pod
-/// networks have cards without an ordinary one.
+/// Whether a NIC has an address of this machine only, as VIPs are, besides an ordinary one. Pod
+/// networks have NICs without an ordinary one.
 fn has_virtual_address(network: &Network) -> bool {
     network.links.iter().any(|link| {
         let single = link.addresses.iter().filter(|address| address.ends_with("/32")).count();

@@ -48,7 +48,7 @@ impl Goal {
     fn is_pending(&self, machine: &Machine) -> bool {
         match self {
             Self::Systems(systems, _) => systems::is_pending(machine, systems),
-            // A machine that is not healthy may have been interrupted while it took over its config.
+            // A machine that is not healthy may have been interrupted while it applied its config.
             Self::Configs(serials) => serials.get(&machine.name).is_some_and(|serial| {
                 machine.config.is_some_and(|config| config < *serial || machine.system.is_err())
             }),

@@ -53,7 +53,7 @@ impl State {
         self.elect();
     }
 
-    /// Switches machines on again, and gives etcd and the virtual address a leader.
+    /// Switches machines on again, and gives etcd and the VIP a leader.
     fn pass_time(&mut self) {
         let is_back = |_: &String, (at, _): &mut (Instant, Machine)| *at <= Instant::now();
         let back: Vec<_> = self.off.extract_if(.., is_back).collect();

@@ -37,7 +37,7 @@ pub(super) fn write(files: &BootFiles, tools: &BootTools, directory: &Path) -> R
 
 /// Joins microcode, initramfs, and the files for `/medium`, which the kernel unpacks one after the other.
 ///
-/// iPXE can join files, too. But with UEFI, only versions since May 2021 do, and firmware and network cards have older ones.
+/// iPXE can join files, too. But with UEFI, only versions since May 2021 do, and firmware and NICs have older ones.
 fn write_initrd(files: &BootFiles, path: &Path) -> Result<()> {
     let mut initrd = File::create(path)?;
     for archive in files.kernel.microcode.iter().chain([&files.initramfs]) {
@@ -57,7 +57,7 @@ fn write_initrd(files: &BootFiles, path: &Path) -> Result<()> {
 
 fn script(files: &BootFiles) -> String {
     let BootFiles { role, version, cmdline, .. } = files;
-    // `initrd` is for UEFI. With BOOTIF, the machine uses the network card that it booted from.
+    // `initrd` is for UEFI. With BOOTIF, the machine uses the NIC that it booted from.
     format!(
         "#!ipxe\n# {role} {version}\n\
          kernel {KERNEL} initrd={INITRD} {cmdline} BOOTIF=01-${{netX/mac:hexhyp}}\n\

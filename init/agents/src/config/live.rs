@@ -15,10 +15,10 @@ pub(super) fn needs_reboot(running: &MachineConfig, next: &MachineConfig) -> Opt
         return Some("its subnet, gateway or way of addressing changes");
     }
     if running.header.mac != next.header.mac {
-        return Some("it changes to another network card");
+        return Some("it changes to another NIC");
     }
     if (&now.link, &now.routes, &now.extra) != (&then.link, &then.routes, &then.extra) {
-        return Some("its cards, bonds, VLANs, routes or extra networks change");
+        return Some("its NICs, bonds, VLANs, routes or extra networks change");
     }
     let kube_proxy = |config: &MachineConfig| config.cluster.kubernetes.kube_proxy;
     let is_node = running.parts.control_plane.is_some() || running.parts.worker.is_some();

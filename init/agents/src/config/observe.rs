@@ -124,7 +124,7 @@ pub(crate) fn macs(class: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(class) else { return Vec::new() };
     let mut macs: Vec<String> = entries
         .flatten()
-        // All cards of a bond have the same `address`.
+        // All NICs of a bond have the same `address`.
         .flat_map(|entry| ["address", "bonding_slave/perm_hwaddr"].map(|name| entry.path().join(name)))
         .filter_map(|path| fs::read_to_string(path).ok())
         .map(|mac| mac.trim().to_lowercase())

@@ -95,7 +95,7 @@ impl Judge {
                 judged.iter().filter(|it| self.crashes.get(&it.name).is_some_and(|crashes| *crashes > 0));
             let services: Vec<String> = failing.map(|service| service.name.clone()).collect();
             let verb = if services.len() == 1 { "fails" } else { "fail" };
-            let reason = format!("{} {verb} again and again", services.join(" and "));
+            let reason = format!("{} {verb} again and again", services.join(", "));
             return Verdict::Unhealthy { reason, services };
         }
         let is_late = now.saturating_sub(self.began) >= HEALTHY_WITHIN;

@@ -1,7 +1,7 @@
 //! The bond or VLAN for enrolment.
 //!
 //! Some sites boot machines in the VLAN that they use later, others in a network without tags. So the machine tries
-//! the link of its description and a plain card in turns, until the server answers.
+//! the link of its description and a plain NIC in turns, until the server answers.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ const TURN: Duration = Duration::from_secs(45);
 pub(super) struct Turns {
     described: Option<Link>,
     hints: Hints,
-    /// Empty in the turn of the plain card.
+    /// Empty in the turn of the plain NIC.
     steps: Vec<Step>,
     since: Instant,
 }
@@ -49,9 +49,9 @@ impl Turns {
         self.since = Instant::now();
         let search = Search::new(self.hints, None, None);
         let nics = observe::nics(Path::new(NET_CLASS));
-        let card = candidates(&nics, self.hints).ok().and_then(|found| found.into_iter().next());
-        let (Some(networks), Some(card)) = (described, card) else { return search };
-        let layout = networks.layout(&card, &nics, self.hints);
+        let nic = candidates(&nics, self.hints).ok().and_then(|found| found.into_iter().next());
+        let (Some(networks), Some(nic)) = (described, nic) else { return search };
+        let layout = networks.layout(&nic, &nics, self.hints);
         for error in links.arrange(&layout.steps).await {
             tracing::warn!(%error, "preparing the link for enrolment");
         }

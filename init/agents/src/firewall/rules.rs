@@ -197,7 +197,7 @@ mod tests {
         let is_open = |config: &MachineConfig| own_rules(config).contains(&open.to_owned());
         let mut config = config(Part::ControlPlane);
         config.cluster.endpoint.host = "10.77.0.100".to_owned();
-        assert!(!is_open(&config), "a virtual address of the load balancers");
+        assert!(!is_open(&config), "a VIP of the load balancers");
         config.cluster.endpoint.host = "10.77.0.12".to_owned();
         assert!(is_open(&config), "the control plane itself");
         config.cluster.endpoint.host = "api.example".to_owned();

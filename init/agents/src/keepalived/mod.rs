@@ -1,4 +1,4 @@
-//! `init keepalived` runs keepalived, which gives the cluster's virtual address to one load balancer or control
+//! `init keepalived` runs keepalived, which gives the cluster's VIP to one load balancer or control
 //! plane (VRRP).
 //!
 //! A killed keepalived leaves the address on its machine while another machine takes it over. So this process removes the
@@ -20,7 +20,7 @@ pub fn main(arguments: &[String]) -> ExitCode {
     if arguments.is_empty() {
         let mut notifier = Notifier::from_environment();
         notifier.ready();
-        notifier.status("the cluster has no virtual address");
+        notifier.status("the cluster has no VIP");
         // A config with one restarts this process.
         loop {
             thread::park();

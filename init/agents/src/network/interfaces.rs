@@ -12,9 +12,9 @@ use super::layout::Step;
 use super::nic::Nic;
 use super::{NET_CLASS, observe};
 
-/// How often a bond checks the carriers of its cards.
+/// How often a bond checks the carriers of its NICs.
 const MONITOR_MS: u32 = 100;
-/// A switch that starts has a carrier before it forwards frames. The kernel does not wait if no other card works.
+/// A switch that starts has a carrier before it forwards frames. The kernel does not wait if no other NIC works.
 const UP_DELAY_MS: u32 = 2000;
 /// ARP announcements after a failover, because switches may lose the first one.
 const ANNOUNCEMENTS: u8 = 3;
@@ -56,7 +56,7 @@ impl Links {
                 let is_member = master.is_ok_and(|master| master.ends_with(bond));
                 let Some(master) = find(bond).filter(|_| !is_member) else { return Ok(()) };
                 let doing = || format!("adding {name} to {bond}");
-                // A bond refuses cards that are up.
+                // A bond refuses NICs that are up.
                 self.set(LinkUnspec::new_with_name(name).down(), doing).await?;
                 self.set(LinkUnspec::new_with_name(name).controller(master.index), doing).await
             }

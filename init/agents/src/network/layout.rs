@@ -1,8 +1,8 @@
-//! Decides which cards belong to which network, and which bonds and VLANs the machine needs. Pure.
+//! Decides which NICs belong to which network, and which bonds and VLANs the machine needs. Pure.
 
 use std::cmp::Reverse;
 
-use machine_config::link::{Bond, CardSelector, DEFAULT_MTU, Link, MACHINES, card_owners};
+use machine_config::link::{Bond, DEFAULT_MTU, Link, MACHINES, NicSelector, nic_owners};
 use machine_config::machine::Network;
 use serde::{Deserialize, Serialize};
 
@@ -40,8 +40,8 @@ impl Networks {
         all
     }
 
-    /// The cards of the network at `position`, in an order that does not depend on when drivers were loaded.
-    pub(crate) fn cards(&self, position: usize, nics: &[Nic], hints: Hints) -> Result<Vec<Nic>, NoNic> {
+    /// The NICs of the network at `position`, in an order that does not depend on when drivers were loaded.
+    pub(crate) fn nics_of(&self, position: usize, nics: &[Nic], hints: Hints) -> Result<Vec<Nic>, NoNic> {
         let all = || nics.iter().filter(|nic| nic.has_device && !nic.has_master).cloned();
         let mut own: Vec<Nic> = all().filter(|nic| self.owner(nic, hints) == Some(position)).collect();
         own.sort_by_key(|nic| (nic.device.pci.clone(), nic.mac));
@@ -54,15 +54,15 @@ impl Networks {
         }
     }
 
-    /// An address counts more than a driver. Without `cards`, the machines' network gets the remaining cards.
+    /// An address counts more than a driver. Without `cards`, the machines' network gets the remaining NICs.
     fn owner(&self, nic: &Nic, hints: Hints) -> Option<usize> {
         if hints.configured == Some(nic.mac) {
             return Some(0);
         }
-        let weight = |selector: &CardSelector| match selector {
-            CardSelector::Mac(mac) => (*mac == nic.mac).then_some(2),
-            CardSelector::Pci(address) => (nic.device.pci.as_ref() == Some(address)).then_some(2),
-            CardSelector::Driver(driver) => (nic.device.driver.as_ref() == Some(driver)).then_some(1),
+        let weight = |selector: &NicSelector| match selector {
+            NicSelector::Mac(mac) => (*mac == nic.mac).then_some(2),
+            NicSelector::Pci(address) => (nic.device.pci.as_ref() == Some(address)).then_some(2),
+            NicSelector::Driver(driver) => (nic.device.driver.as_ref() == Some(driver)).then_some(1),
         };
         let claims = self.0.iter().enumerate().filter_map(|(position, (_, link))| {
             let takes_rest =
@@ -73,10 +73,10 @@ impl Networks {
         claims.min().map(|(_, position)| position)
     }
 
-    /// `first` is the card of the machines' network. A bond gets its MAC address.
+    /// `first` is the NIC of the machines' network. A bond gets its MAC address.
     pub(crate) fn layout(&self, first: &Nic, nics: &[Nic], hints: Hints) -> Layout {
         let links: Vec<&Link> = self.0.iter().map(|(_, link)| link).collect();
-        let owners = card_owners(&links);
+        let owners = nic_owners(&links);
         let mut layout = Layout { steps: Vec::new(), interfaces: Vec::new() };
         let mut parents: Vec<Result<String, NoNic>> = Vec::new();
         for ((network, link), owner) in self.0.iter().zip(&owners) {
@@ -84,12 +84,12 @@ impl Networks {
             let mtus = sharing.map(|(link, _)| link.mtu);
             let largest = mtus.clone().flatten().next().and(mtus.map(|mtu| mtu.unwrap_or(DEFAULT_MTU)).max());
             let parent = parents.get(*owner).cloned().unwrap_or_else(|| {
-                let mut cards = match (owner, link.bond) {
+                let mut own = match (owner, link.bond) {
                     (0, Bond::None) => vec![first.clone()],
-                    _ => self.cards(*owner, nics, hints)?,
+                    _ => self.nics_of(*owner, nics, hints)?,
                 };
-                cards.sort_by_key(|card| card.index != first.index);
-                let name = layout.add_cards(network, link.bond, cards)?;
+                own.sort_by_key(|nic| nic.index != first.index);
+                let name = layout.add_nics(network, link.bond, own)?;
                 layout.steps.extend(largest.map(|bytes| Step::Mtu { name: name.clone(), bytes }));
                 Ok(name)
             });
@@ -112,9 +112,9 @@ impl Networks {
 }
 
 impl Layout {
-    /// Returns the name of the bond, or of the first card.
-    fn add_cards(&mut self, network: &str, mode: Bond, cards: Vec<Nic>) -> Result<String, NoNic> {
-        let mut names = cards.into_iter().map(|card| card.name);
+    /// Returns the name of the bond, or of the first NIC.
+    fn add_nics(&mut self, network: &str, mode: Bond, nics: Vec<Nic>) -> Result<String, NoNic> {
+        let mut names = nics.into_iter().map(|nic| nic.name);
         if mode == Bond::None {
             let name = names.next().ok_or(NoNic::None)?;
             self.steps.push(Step::Up { name: name.clone() });
@@ -138,7 +138,7 @@ impl Layout {
         })
     }
 
-    /// Cards without a carrier. A bond needs two with one, and may have more cards than cables.
+    /// NICs without a carrier. A bond needs two with one, and may have more NICs than cables.
     pub(super) fn unplugged<'a>(&self, nics: &'a [Nic]) -> Vec<&'a Nic> {
         let find = |name: &str| nics.iter().find(|nic| nic.name == name);
         let cables = |of: &str| {
@@ -164,7 +164,7 @@ mod tests {
     use super::super::nic::Device;
     use super::*;
 
-    /// Two fast cards, two slow ones of which the last has no cable, and a management controller.
+    /// Two fast NICs, two slow ones of which the last has no cable, and a management controller.
     fn server() -> Vec<Nic> {
         let nic = |(n, driver): (u8, &str)| Nic {
             index: n.into(),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bond_begins_with_the_chosen_card_and_leaves_out_usb_and_other_networks() {
+    fn a_bond_begins_with_the_chosen_nic_and_leaves_out_usb_and_other_networks() {
         let layout = layout(1, &["bond = '802.3ad'", "cards = ['02:00.0']"]);
         assert_eq!(steps(&layout), ["bond-machines", "+eth1", "+eth0", "+eth3", "eth2"]);
         assert!(layout.unplugged(&server()).is_empty(), "two cables are enough");
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn networks_with_the_same_cards_share_their_bond() {
+    fn networks_with_the_same_nics_share_their_bond() {
         let bond = "cards = ['igb']\nbond = 'active-backup'";
         let layout = layout(0, &["", bond, &format!("{bond}\nvlan = 7")]);
         assert_eq!(steps(&layout), ["eth0", "bond-a", "+eth2", "+eth3", "vlan-b=bond-a.7"]);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_card_concerns_only_its_own_network() {
+    fn a_missing_nic_concerns_only_its_own_network() {
         let layout = layout(0, &["", "cards = ['ice']"]);
         assert_eq!(layout.main().unwrap(), "eth0");
         let problem = layout.interfaces[1].clone().unwrap_err().to_string();

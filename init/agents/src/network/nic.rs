@@ -1,4 +1,4 @@
-//! Selects the network card (NIC) if the config does not name one. Bridges and pod interfaces are Ethernet, too, but have no
+//! Selects the NIC if the config does not name one. Bridges and pod interfaces are Ethernet, too, but have no
 //! device.
 
 use std::fmt;
@@ -15,7 +15,7 @@ const USB_AFTER: Duration = Duration::from_secs(30);
 pub(crate) struct Nic {
     pub index: u32,
     pub name: String,
-    /// The card's own address, also while it has that of a bond.
+    /// The NIC's own address, also while it has that of a bond.
     pub mac: Mac,
     /// Physical or virtual hardware.
     pub has_device: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Nic {
 pub(crate) struct Device {
     pub pci: Option<String>,
     pub driver: Option<String>,
-    /// Management controllers of servers appear as USB cards with a carrier.
+    /// Management controllers of servers appear as USB NICs with a carrier.
     pub is_usb: bool,
 }
 

@@ -38,7 +38,7 @@ fn device(link: &Path) -> Option<Device> {
     let is_usb = buses.clone().any(|part| part.starts_with("usb"));
     let driver = fs::read_link(path.join("driver")).ok();
     Some(Device {
-        // A virtio card is a device below its PCI device.
+        // A virtio NIC is a device below its PCI device.
         pci: buses.find_map(pci_address).filter(|_| !is_usb),
         driver: driver.and_then(|driver| Some(driver.file_name()?.to_str()?.to_owned())),
         is_usb,

@@ -65,7 +65,7 @@ impl Search {
         }
     }
 
-    /// Asks on this bond, VLAN or card only.
+    /// Asks on this bond, VLAN or NIC only.
     pub(crate) fn on(self, interface: String) -> Self {
         Self { interface: Some(interface), ..self }
     }

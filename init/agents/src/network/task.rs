@@ -70,7 +70,7 @@ struct Agent {
 
 /// How the machine reaches its network.
 struct Connection {
-    /// The only card, or the first one of a bond.
+    /// The only NIC, or the first one of a bond.
     nic: Nic,
     plan: Plan,
     /// Without a static address.
@@ -106,14 +106,17 @@ impl Agent {
         }
     }
 
-    /// Waits for a card of the machines' network.
+    /// Waits for a NIC of the machines' network.
     async fn nic(&mut self, hints: Hints) -> Result<Nic, NetworkAgentError> {
         let mut carriers = Vec::new();
         let mut settled = Instant::now();
         loop {
             let nics = observe::nics(Path::new(NET_CLASS));
-            let own =
-                if self.config.network.is_plain() { Ok(nics) } else { self.networks.cards(0, &nics, hints) };
+            let own = if self.config.network.is_plain() {
+                Ok(nics)
+            } else {
+                self.networks.nics_of(0, &nics, hints)
+            };
             let found = own.and_then(|own| candidates(&own, hints));
             if let Ok(found) = &found {
                 // A NIC has no carrier before it is up.
@@ -137,16 +140,16 @@ impl Agent {
     async fn lease(&mut self, hints: Hints) -> Result<Connection, NetworkAgentError> {
         let wanted = self.config.network.address;
         let mut search = Search::new(hints, Some(self.config.header.machine.as_str()), Some(wanted));
-        let mut card = None;
+        let mut nic = None;
         if self.config.network.is_plain() {
             self.arrange(&[]).await?;
         } else {
-            card = Some(self.nic(hints).await?);
+            nic = Some(self.nic(hints).await?);
         }
         loop {
-            // More cards of a bond may appear while the machine waits.
-            if let Some(card) = &card {
-                let layout = self.layout(card);
+            // More NICs of a bond may appear while the machine waits.
+            if let Some(nic) = &nic {
+                let layout = self.layout(nic);
                 self.arrange(&layout.steps).await?;
                 search = search.on(layout.main().unwrap_or_default());
             }
@@ -158,7 +161,7 @@ impl Agent {
                 Ok(plan) => {
                     publish_lease(&lease, &plan)?;
                     return Ok(Connection {
-                        nic: card.unwrap_or_else(|| dhcp.nic().clone()),
+                        nic: nic.unwrap_or_else(|| dhcp.nic().clone()),
                         plan,
                         dhcp: Some(dhcp),
                     });
@@ -268,8 +271,8 @@ impl Agent {
         Ok(refused)
     }
 
-    fn layout(&self, card: &Nic) -> Layout {
-        self.networks.layout(card, &observe::nics(Path::new(NET_CLASS)), self.hints())
+    fn layout(&self, nic: &Nic) -> Layout {
+        self.networks.layout(nic, &observe::nics(Path::new(NET_CLASS)), self.hints())
     }
 
     /// Makes bonds and VLANs, and removes old ones. Returns the errors of the kernel.

@@ -343,7 +343,7 @@ fn authentication(oidc: Option<&Oidc>) -> Value {
                 "username": { "claim": oidc.username_claim, "prefix": oidc.prefix },
                 "groups": { "claim": oidc.groups_claim, "prefix": oidc.prefix },
             },
-            // Without a prefix, the login server could name a node or the group system:masters.
+            // Without a prefix, the OIDC provider could name a node or the group system:masters.
             "userValidationRules": [{
                 "expression": "!user.username.startsWith('system:') && user.groups.all(g, !g.startsWith('system:'))",
                 "message": "names that begin with system: belong to Kubernetes",

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Rendered, pki};
 
-/// Programs that connect to servers outside the cluster: registries, login servers, webhooks.
+/// Programs that connect to servers outside the cluster: registries, OIDC providers, webhooks.
 const CLIENTS: [&str; 2] = ["containerd", "kube-apiserver"];
 
 impl Rendered {

@@ -6,7 +6,7 @@ use super::Rendered;
 use node_common::paths;
 
 /// Configures `service` on a machine that shares the address with all others that have `part`. `probe` succeeds while the
-/// machine serves the API. Without a virtual address, the service is idle.
+/// machine serves the API. Without a VIP, the service is idle.
 pub(super) fn render(config: &MachineConfig, service: &str, part: Part, probe: &[&str], out: &mut Rendered) {
     let is_shared = config.cluster.sharing_part() == part;
     let Some(address) = config.cluster.endpoint.virtual_address.filter(|_| is_shared) else {

@@ -1,4 +1,4 @@
-//! Keeps the arguments of a network boot on the machine's disk: the address of `slipway serve`, and the network card.
+//! Keeps the arguments of a network boot on the machine's disk: the address of `slipway serve`, and the NIC.
 //!
 //! An installed machine boots without them, and needs them to request a config after a reset.
 
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_of_the_server_and_the_network_card_are_kept() {
+    fn the_address_of_the_server_and_the_nic_are_kept() {
         let cmdline =
             "slipway.root=ab slipway.config=http://10.77.0.1:8080/enrol BOOTIF=01-52-54-00-4d-00-10 quiet\n";
         let sector = encode(cmdline).unwrap();

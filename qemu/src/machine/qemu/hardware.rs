@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::CableSpec;
 use crate::error::{Error, Result};
 use crate::machine::place::Place;
-use crate::machine::spec::{Boot, Card, Disk, DiskDevice, Firmware, MachineSpec};
+use crate::machine::spec::{Boot, Disk, DiskDevice, Firmware, MachineSpec, NicModel};
 
 /// Arguments of QEMU.
 pub(super) type Words = Vec<String>;
@@ -145,35 +145,35 @@ pub(super) fn bmc(spec: &MachineSpec) -> Words {
     if !spec.bmc {
         return Words::new();
     }
-    // A hub without other ports gives the card its carrier.
-    let card = "usb-net,bus=bmc.0,netdev=bmc-net,mac=02:00:00:00:0b:0c";
-    words(["-device", "qemu-xhci,id=bmc", "-netdev", "hubport,id=bmc-net,hubid=0", "-device", card])
+    // A hub without other ports gives the NIC its carrier.
+    let nic = "usb-net,bus=bmc.0,netdev=bmc-net,mac=02:00:00:00:0b:0c";
+    words(["-device", "qemu-xhci,id=bmc", "-netdev", "hubport,id=bmc-net,hubid=0", "-device", nic])
 }
 
-pub(super) fn cards(spec: &MachineSpec, place: &Place) -> Words {
-    spec.cables().iter().enumerate().flat_map(|(number, own)| card(spec, number, own, place)).collect()
+pub(super) fn nics(spec: &MachineSpec, place: &Place) -> Words {
+    spec.cables().iter().enumerate().flat_map(|(number, own)| nic(spec, number, own, place)).collect()
 }
 
-fn card(spec: &MachineSpec, number: usize, own: &CableSpec, place: &Place) -> Words {
+fn nic(spec: &MachineSpec, number: usize, own: &CableSpec, place: &Place) -> Words {
     let cable = json!({
         "type": "stream", "id": format!("net{number}"), "server": false,
         "addr": { "type": "unix", "path": text(&place.cable(number)) },
     });
-    let model = match spec.card {
-        Card::Virtio => "virtio-net-pci",
-        Card::E1000e => "e1000e",
-        Card::Vmxnet3 => "vmxnet3",
+    let model = match spec.nic {
+        NicModel::Virtio => "virtio-net-pci",
+        NicModel::E1000e => "e1000e",
+        NicModel::Vmxnet3 => "vmxnet3",
     };
-    let mut device = format!("{model},id=card{number},netdev=net{number},mac={}", own.mac);
+    let mut device = format!("{model},id=nic{number},netdev=net{number},mac={}", own.mac);
     device.extend(own.slot.map(|slot| format!(",addr={slot:#x}")));
-    if own.lacp_key.is_some() && spec.card == Card::Virtio {
-        // 802.3ad uses only cards with a speed.
+    if own.lacp_key.is_some() && spec.nic == NicModel::Virtio {
+        // 802.3ad uses only NICs with a speed.
         device.push_str(",speed=1000,duplex=full");
     }
-    // OVMF has a driver for virtio. Everything else boots from the network with the card's own ROM.
+    // OVMF has a driver for virtio. Everything else boots from the network with the NIC's own ROM.
     let (boot_index, needs_rom) = match &spec.boot {
         Boot::Firmware { network_boot_index: Some(index), firmware, .. } if number == 0 => {
-            (Some(index), *firmware == Firmware::Bios {} || spec.card != Card::Virtio)
+            (Some(index), *firmware == Firmware::Bios {} || spec.nic != NicModel::Virtio)
         }
         _ => (None, false),
     };

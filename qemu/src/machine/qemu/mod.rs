@@ -84,7 +84,7 @@ impl Driver for Qemu {
         let devices = [
             hardware::boot(&spec.boot, place)?,
             hardware::disks(&spec.disks, place),
-            hardware::cards(spec, place),
+            hardware::nics(spec, place),
             hardware::guest_agent(place),
             hardware::bmc(spec),
         ];
@@ -111,7 +111,7 @@ impl Driver for Qemu {
     }
 
     fn set_carrier<'a>(&'a self, place: &'a Place, cable: usize, on: bool) -> Pending<'a, Result<()>> {
-        let link = json!({ "name": format!("card{cable}"), "up": on });
+        let link = json!({ "name": format!("nic{cable}"), "up": on });
         Box::pin(async move { qmp::execute(&monitor(place), "set_link", link).await })
     }
 
@@ -147,7 +147,7 @@ fn monitor(place: &Place) -> PathBuf {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use super::super::spec::{Card, Disk, DiskDevice};
+    use super::super::spec::{Disk, DiskDevice, NicModel};
     use super::*;
     use crate::Mac;
 
@@ -167,7 +167,7 @@ mod tests {
             disks,
             memory_mib: 1536,
             mac: Mac([0x52, 0x54, 0, 0x4d, 0, 1]),
-            card: Card::E1000e,
+            nic: NicModel::E1000e,
             bmc: false,
             address: Ipv4Addr::new(10, 77, 0, 21),
             cpu: None,

@@ -243,7 +243,7 @@ pub(super) fn endpoint(plan: &Description, errors: &mut Diagnostics<'_>) -> Endp
         (None, None) => refuse("the endpoint needs `host` or `virtual-address`".to_owned()),
         (Some((_, Ok(address))), Some(shared)) if address != shared => {
             refuse(format!(
-                "clients would use {address} and not the virtual address {shared}: leave `host` out, or use a DNS name"
+                "clients would use {address} and not the VIP {shared}: leave `host` out, or use a DNS name"
             ));
         }
         (Some((_, Ok(address))), None) => address_problem(plan, address).into_iter().for_each(&mut refuse),
@@ -263,13 +263,13 @@ pub(super) fn endpoint(plan: &Description, errors: &mut Diagnostics<'_>) -> Endp
 fn virtual_address_problem(plan: &Description, address: Ipv4Addr) -> Option<String> {
     let MachineSubnet { subnet: network, gateway, .. } = plan.network.subnet_of(address);
     if !is_host(network, address) {
-        return Some(format!("the virtual address {address} is not a host address in {network}"));
+        return Some(format!("the VIP {address} is not a host address in {network}"));
     }
     let sharing = if with_part(plan, Part::Lb).next().is_some() { Part::Lb } else { Part::ControlPlane };
     let is_elsewhere = |machine: &PlannedMachine| plan.network.subnet_of(machine.address).subnet != network;
     if let Some((_, machine)) = with_part(plan, sharing).find(|(_, machine)| is_elsewhere(machine)) {
         return Some(format!(
-            "machine {} is not in {network}, so it cannot take the virtual address: put all load balancers into that subnet, \
+            "machine {} is not in {network}, so it cannot take the VIP: put all load balancers into that subnet, \
              or all control planes if there are none",
             machine.name
         ));
@@ -278,7 +278,7 @@ fn virtual_address_problem(plan: &Description, address: Ipv4Addr) -> Option<Stri
     let machine = plan.machines.iter().find(|machine| machine.address == address);
     let owner = gateway.map(|_| "the gateway".to_owned());
     let owner = owner.or_else(|| Some(format!("machine {}", machine?.name)))?;
-    Some(format!("the virtual address {address} is already the address of {owner}"))
+    Some(format!("the VIP {address} is already the address of {owner}"))
 }
 
 /// Why `address` cannot be the endpoint.

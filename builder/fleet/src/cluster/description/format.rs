@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use ipnet::{IpNet, Ipv4Net};
 use machine_config::etcd_quota::EtcdQuota;
 use machine_config::kubernetes::Kubernetes;
-use machine_config::link::{Bond, CardSelector, Route, Traffic};
+use machine_config::link::{Bond, NicSelector, Route, Traffic};
 use machine_config::mac::Mac;
 use machine_config::machine::{DiskSelector, Log, snapshot_every};
 use machine_config::node_label::Taint;
@@ -135,7 +135,7 @@ pub struct Network {
     /// The NICs for this network: MAC addresses, PCI addresses or drivers. Default: all that no other network uses.
     #[serde(default)]
     #[schemars(example = ["ixgbe"])]
-    pub cards: Vec<CardSelector>,
+    pub cards: Vec<NicSelector>,
     /// Joins the NICs, so that a cable may fail. `"802.3ad"` needs LACP on the switch.
     #[serde(default)]
     #[schemars(example = &"active-backup")]
@@ -190,7 +190,7 @@ pub struct Extra {
     /// As in `[network]`. Default: the NIC or bond of the machines' network, which needs a `vlan`.
     #[serde(default)]
     #[schemars(example = ["0000:3b:00.0", "0000:3b:00.1"])]
-    pub cards: Vec<CardSelector>,
+    pub cards: Vec<NicSelector>,
     /// Joins the network's own NICs.
     #[serde(default)]
     #[schemars(example = &"802.3ad")]
@@ -239,7 +239,7 @@ pub struct PlannedMachine {
     /// NICs by network, where they differ from the network's `cards`. A list alone is short for `machines`.
     #[serde(default)]
     #[schemars(example = BTreeMap::from([("machines", ["52:54:00:12:34:56"]), ("storage", ["mlx5_core"])]))]
-    pub cards: BTreeMap<String, Vec<CardSelector>>,
+    pub cards: BTreeMap<String, Vec<NicSelector>>,
     /// Replaces the `bond` of `[network]`, for a machine with other cables.
     #[schemars(with = "Option<String>", example = &"none")]
     pub bond: Option<Bond>,

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv4Net};
-use machine_config::link::{CardSelector, ExtraAddress, ExtraNetwork, Link, MACHINES, Route};
+use machine_config::link::{ExtraAddress, ExtraNetwork, Link, MACHINES, NicSelector, Route};
 use machine_config::machine::{self, Addressing, Machine};
 
 use super::format::{Extra, Network, PlannedAddressing, PlannedMachine};
@@ -46,8 +46,7 @@ impl Network {
     /// The section `network` of a machine's config.
     pub fn of(&self, machine: &PlannedMachine) -> machine::Network {
         let MachineSubnet { subnet, gateway, vlan } = self.subnet_of(machine.address);
-        let cards =
-            |name: &str, shared: &Vec<CardSelector>| machine.cards.get(name).unwrap_or(shared).clone();
+        let cards = |name: &str, shared: &Vec<NicSelector>| machine.cards.get(name).unwrap_or(shared).clone();
         let extra = |(extra, address): (&Extra, IpAddr)| ExtraNetwork {
             name: extra.name.clone(),
             address: IpNet::new(address, extra.subnet.prefix_len()).unwrap_or(extra.subnet),

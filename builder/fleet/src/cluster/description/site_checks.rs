@@ -7,14 +7,14 @@ use std::ops::RangeInclusive;
 use ipnet::IpNet;
 use machine_config::Part;
 use machine_config::kubernetes::{NetworkPlugin, VxlanPort};
-use machine_config::link::{Bond, CardSelector, DEFAULT_MTU, Link, MACHINES, Route, Traffic, card_owners};
+use machine_config::link::{Bond, DEFAULT_MTU, Link, MACHINES, NicSelector, Route, Traffic, nic_owners};
 
 use super::checks::is_host;
 use super::diagnostics::Diagnostics;
 use super::format::{Description, Network, PlannedMachine};
 
 const VLAN_MAX: u16 = 4094;
-/// From the minimum of IPv6 to the largest jumbo frames of cards.
+/// From the minimum of IPv6 to the largest jumbo frames of NICs.
 const MTUS: RangeInclusive<u32> = 1280..=16_110;
 /// Interfaces are named `vlan-NAME` and `bond-NAME`, and the kernel allows 15 characters.
 const NAME_MAX: usize = 10;
@@ -37,7 +37,7 @@ pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
     }
     for (n, machine) in plan.machines.iter().enumerate() {
         numbers(&format!("machine.{n}"), machine.vlan.unwrap_or(0), None, errors);
-        for problem in shared_cards(network, machine).into_iter().chain(traffic(network, machine)) {
+        for problem in shared_nics(network, machine).into_iter().chain(traffic(network, machine)) {
             errors.add(&format!("machine.{n}.name"), format!("machine {}: {problem}", machine.name));
         }
     }
@@ -161,38 +161,38 @@ fn addresses(plan: &Description, errors: &mut Diagnostics<'_>) {
         for name in
             machine.cards.keys().filter(|name| *name != MACHINES && !machine.addresses.contains_key(*name))
         {
-            errors.add(&at, format!("machine {} has cards for {name}, but no address there", machine.name));
+            errors.add(&at, format!("machine {} has NICs for {name}, but no address there", machine.name));
         }
-        for card in machine.cards.values().flatten() {
-            if let CardSelector::Mac(mac) = card
+        for nic in machine.cards.values().flatten() {
+            if let NicSelector::Mac(mac) = nic
                 && let Some(other) = macs.insert(mac, &machine.name).filter(|other| **other != machine.name)
             {
-                errors.add(&at, format!("machine {other} has the card {mac}, too"));
+                errors.add(&at, format!("machine {other} has the NIC {mac}, too"));
             }
         }
     }
 }
 
-/// Why the networks of a machine do not fit on its cards.
-fn shared_cards(network: &Network, machine: &PlannedMachine) -> Option<String> {
+/// Why the networks of a machine do not fit on its NICs.
+fn shared_nics(network: &Network, machine: &PlannedMachine) -> Option<String> {
     let own = network.of(machine);
     let extra = own.extra.iter().map(|extra| (extra.name.as_str(), &extra.link));
     let (names, links): (Vec<&str>, Vec<&Link>) = [(MACHINES, &own.link)].into_iter().chain(extra).unzip();
-    let all: Vec<_> = names.iter().zip(&links).zip(card_owners(&links)).collect();
+    let all: Vec<_> = names.iter().zip(&links).zip(nic_owners(&links)).collect();
     let mtu = |link: &Link| link.mtu.unwrap_or(DEFAULT_MTU);
     for (n, ((name, link), owner)) in all.iter().enumerate() {
         for (m, ((other, earlier), its_owner)) in all.iter().enumerate().take(n) {
             let problem = if owner != its_owner {
-                let Some(card) = link.cards.iter().find(|card| earlier.cards.contains(card)) else {
+                let Some(nic) = link.cards.iter().find(|nic| earlier.cards.contains(nic)) else {
                     continue;
                 };
-                format!("both have the card {card}: give them the same `cards`, or separate ones")
+                format!("both have the NIC {nic}: give them the same `cards`, or separate ones")
             } else if link.vlan == earlier.vlan {
-                format!("have the same cards and VLAN: give {name} a `vlan` or `cards` of its own")
+                format!("have the same NICs and VLAN: give {name} a `vlan` or `cards` of its own")
             } else if m == *owner && link.bond != Bond::None && link.bond != earlier.bond {
-                "have the same cards, but not the same `bond`".to_owned()
+                "have the same NICs, but not the same `bond`".to_owned()
             } else if [(link, earlier), (earlier, link)].iter().any(|(a, b)| a.vlan == 0 && mtu(a) < mtu(b)) {
-                "have the same cards, so the one without a `vlan` needs the largest `mtu`".to_owned()
+                "have the same NICs, so the one without a `vlan` needs the largest `mtu`".to_owned()
             } else {
                 continue;
             };
@@ -256,7 +256,7 @@ cards = ["igb"]
             (first.link.vlan, first.routes.len(), second.link.vlan, second.routes.len()),
             (10, 1, 11, 0)
         );
-        assert_eq!(second.link.cards, [CardSelector::Driver("igb".to_owned())]);
+        assert_eq!(second.link.cards, [NicSelector::Driver("igb".to_owned())]);
         let member = plan.network.member(&plan.machines[0]);
         let addresses = [Traffic::Etcd, Traffic::Pods].map(|traffic| member.address_for(traffic).to_string());
         assert_eq!(addresses, ["10.1.0.11", "10.0.0.11"]);
@@ -277,7 +277,7 @@ cards = ["igb"]
             ("10.0.1.12", "10.0.1.1", "already the address of the gateway"),
             ("10.1.0.0/24", "10.0.1.0/24", "overlap"),
             ("10.1.0.0/24", "fd00::/64", "IPv6"),
-            ("vlan = 20", "vlan = 10", "same cards and VLAN"),
+            ("vlan = 20", "vlan = 10", "same NICs and VLAN"),
             ("vlan = 20", "vlan = 4095", "no VLAN 4095"),
             ("vlan = 20", "vlan = 20, bond = 'lacp'", "not the same `bond`"),
             ("vlan = 10", "", "needs the largest `mtu`"),

@@ -177,7 +177,7 @@ mod tests {
         Partition { number: 1, first_sector: 2048, sectors: 1 << 20, guid: [guid; 16] }
     }
 
-    /// A firmware with a network card and a disk.
+    /// A firmware with a NIC and a disk.
     fn firmware() -> tempfile::TempDir {
         let directory = tempfile::tempdir().unwrap();
         for (name, value) in [

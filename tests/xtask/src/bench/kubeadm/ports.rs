@@ -1,4 +1,4 @@
-//! Scans all TCP ports of machines from an address outside the cluster, with the network card of the second load balancer.
+//! Scans all TCP ports of machines from an address outside the cluster, with the NIC of the second load balancer.
 
 use std::net::Ipv4Addr;
 
@@ -11,7 +11,7 @@ use crate::bench::ha::events::Lab;
 
 const STOPPED: &str = "lb2";
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 200);
-/// More packets at once would overflow the queue of a card.
+/// More packets at once would overflow the queue of a NIC.
 const BURST: usize = 32;
 
 /// `open` is a port that answers.
@@ -22,9 +22,9 @@ pub fn scan(lab: &Lab, spec: &LabSpec, open: u16) -> Result<String> {
             .map(|machine| Host { address: machine.address, mac: machine.mac })
             .context("a machine is missing")
     };
-    let card = switch_port(&lab.status()?, STOPPED)?;
+    let nic = switch_port(&lab.status()?, STOPPED)?;
     lab.machine("kill", STOPPED)?;
-    let mut scanner = Scanner::connect(&card, host(STOPPED)?.mac)?;
+    let mut scanner = Scanner::connect(&nic, host(STOPPED)?.mac)?;
     let all: Vec<u16> = (1..=u16::MAX).filter(|port| *port != open).collect();
     let figure = by_role(|machine| {
         let mut found = std::collections::BTreeSet::new();
