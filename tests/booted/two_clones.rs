@@ -128,7 +128,8 @@ pub fn test() -> Result<()> {
     // As after an interrupted first run, but the plain file is of another cluster.
     let printed = team.refusal(
         "Ann",
-        "mv prod/.applied .
+        "slipway cluster apply prod
+         mv prod/.applied .
          sed '/^credentials/d' prod/cluster.toml > other.toml
          slipway cluster new other.toml --output other
          cp other/secrets.toml prod
