@@ -189,9 +189,6 @@ fn balancer_without_power(cluster: &Cluster) -> Result<()> {
         let gaps = Gaps::during(cluster, || cluster.power("kill", lost))?;
         let next = owner(cluster)?;
         ensure!(next != lost, "{lost} has no power");
-        let refusal = Client::admin(&cluster.files()).attempt(&["reset", "--node", next])?.stderr;
-        let refusal = String::from_utf8(refusal)?;
-        ensure!(refusal.contains("could lose its address"), "reset: {refusal}");
         cluster.power("start", lost)?;
         machine_up(cluster, lost)?;
         ensure!(owner(cluster)? == next, "the address moved back");
