@@ -39,7 +39,7 @@ use tokio_rustls::TlsAcceptor;
 /// Workers, besides two load balancers, three members of etcd and three control planes.
 const WORKERS: usize = 292;
 
-/// A lab's machine restarts its agents for a label in this time: see `trials::a_label_restarts_no_program`.
+/// An assumption: the time in which a machine restarts its agents for a label.
 const TRIAL: Duration = Duration::from_secs(1);
 
 /// Connections to all machines.
