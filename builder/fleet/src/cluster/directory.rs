@@ -89,7 +89,8 @@ pub(super) fn check_plain_secrets(directory: &Path, encrypted: &Secrets) -> Resu
     let reading = || format!("reading {}", path.display());
     let mut plain = parse_secrets(&fs::read(&path).with_context(reading)?).with_context(reading)?;
     plain.recipients.clone_from(&encrypted.recipients);
-    plain.passwords.extend(encrypted.passwords.clone());
+    // The plain file may lack passwords, but must not have other ones.
+    plain.passwords = encrypted.passwords.clone().into_iter().chain(plain.passwords).collect();
     ensure!(
         plain == *encrypted,
         "{} has other secrets than {ENCRYPTED_SECRETS}: move the wrong file out of the directory",
