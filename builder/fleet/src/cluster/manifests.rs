@@ -110,9 +110,8 @@ pub(super) fn differences(old: Option<&Manifests>, new: Option<&Manifests>) -> V
         true => format!("manifests: changes {name}"),
         false => format!("manifests: adds {name}"),
     });
-    let gone = old.keys().filter(|name| !new.contains_key(name)).map(|name| match Manifests::KINDS_WITH_DATA
-        .contains(&&*name.kind)
-    {
+    let has_data = |name: &Name| Manifests::KINDS_WITH_DATA.contains(&name.kind.as_str());
+    let gone = old.keys().filter(|name| !new.contains_key(name)).map(|name| match has_data(name) {
         true => format!("manifests: leaves {name} with its data: delete it with kubectl"),
         false => format!("manifests: deletes {name}"),
     });

@@ -79,7 +79,7 @@ pub fn save(directory: &Path, secrets: &Secrets, plan: &Plan, text: &str) -> Res
 /// Encrypts secrets and configs to the present recipients.
 pub fn encrypt(directory: &Path, secrets: &Secrets, is_first: bool) -> Result<()> {
     let removes_plain = is_first && directory.join(directory::SECRETS).exists();
-    // An interrupted first run has left both files, or somebody has added one.
+    // Both files exist after an interrupted first run, but the plain file may also be a foreign copy.
     if removes_plain && is_encrypted(directory) {
         directory::check_plain_secrets(directory, secrets)?;
     }
