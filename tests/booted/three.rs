@@ -8,6 +8,7 @@ use e2e::cluster::Cluster;
 use e2e::{cli, wait};
 use libtest_mimic::Trial;
 
+use crate::cluster::rebooted;
 use crate::etcd::members_ready;
 use crate::ha::owner_among;
 use crate::outage::Gaps;
@@ -51,11 +52,7 @@ fn test() -> Result<()> {
     }
     client.reply(needed, &["reboot", "--force"])?;
     cluster.power("start", lost)?;
-    wait::until("the forced reboot has happened", TIMEOUT, || {
-        let now = cluster.node_ready(needed, TIMEOUT)?;
-        ensure!(now["status"]["nodeInfo"]["bootID"] != before["status"]["nodeInfo"]["bootID"], "not yet");
-        Ok(())
-    })?;
+    rebooted(&cluster, &before)?;
     healthy(&cluster)
 }
 
