@@ -61,6 +61,7 @@ pub fn trials() -> Vec<Trial> {
         trial("keepalived_listens_when_it_is_ready", keepalived_listens),
         trial("a_killed_keepalived_leaves_no_second_owner_of_the_address", keepalived_killed),
         trial("the_virtual_address_leaves_a_load_balancer_without_power", balancer_without_power),
+        trial("the_last_working_load_balancer_is_not_reset", last_balancer),
         trial("only_one_load_balancer_has_the_address_after_its_cable_was_out", cable_out),
         trial("reads_and_writes_go_on_when_an_etcd_member_loses_power", member_without_power),
         trial("reads_and_writes_go_on_during_planned_reboots", planned_reboots),
@@ -194,6 +195,17 @@ fn balancer_without_power(cluster: &Cluster) -> Result<()> {
         ensure!(owner(cluster)? == next, "the address moved back");
         Ok(gaps)
     })
+}
+
+fn last_balancer(cluster: &Cluster) -> Result<()> {
+    let [last, lost] = BALANCERS;
+    cluster.power("kill", lost)?;
+    let output = Client::admin(&cluster.files()).attempt(&["reset", last, "--yes"])?;
+    cluster.power("start", lost)?;
+    machine_up(cluster, lost)?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(!output.status.success() && error.contains("could lose its address"), "{error}");
+    machine_up(cluster, last)
 }
 
 fn cable_out(cluster: &Cluster) -> Result<()> {
