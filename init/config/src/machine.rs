@@ -425,6 +425,20 @@ impl MachineConfig {
         if is_node && !self.cluster.kubernetes.is_safe_to_ignore() { 2 } else { 1 }
     }
 
+    /// Whether `other` has the same settings, except for the labels and taints of Nodes.
+    #[must_use]
+    pub fn differs_only_in_labels(&self, other: &Self) -> bool {
+        let without_labels = |config: &Self| {
+            let mut config = Self { header: self.header.clone(), ..config.clone() };
+            for machine in &mut config.cluster.machines {
+                machine.labels.clear();
+                machine.taints.clear();
+            }
+            config
+        };
+        without_labels(self) == without_labels(other)
+    }
+
     /// This machine's address in the network that carries `traffic`.
     pub fn address_for(&self, traffic: Traffic) -> Ipv4Addr {
         self.cluster

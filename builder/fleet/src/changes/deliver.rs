@@ -50,7 +50,8 @@ impl Cluster<'_> {
         let serial = |config: &MachineConfig| (config.header.machine.to_string(), config.header.serial);
         let mut fleet = self.fleet(&[])?;
         fleet.check_api().await;
-        let preview = fleet.preview(&Goal::Configs(configs.iter().map(serial).collect())).await?;
+        let preview =
+            fleet.preview(&Goal::Configs(configs.iter().map(serial).collect(), BTreeMap::new())).await?;
         ensure!(
             preview.left_out.is_empty(),
             "this has to reach all machines. Repair these, or remove them from cluster.toml and run slipway cluster apply:\n  {}",
@@ -82,10 +83,12 @@ impl Cluster<'_> {
     }
 
     /// Machines in `new` may be off: they get their config when they first boot. `old_api` is at an endpoint that changes.
+    /// `relabelled` has the serials of configs from which only labels and taints differ.
     pub(super) async fn deliver(
         &self,
         removed: &[MachineName],
         new: &[MachineName],
+        relabelled: BTreeMap<String, u64>,
         old_api: Option<Kubernetes>,
     ) -> Result<()> {
         let say = self.around.report;
@@ -119,7 +122,7 @@ impl Cluster<'_> {
             Ok::<_, Failure>(())
         };
         let mut report = Report::default();
-        let outcome = fleet.roll_out(&Goal::Configs(serials.clone()), change, &mut report).await;
+        let outcome = fleet.roll_out(&Goal::Configs(serials.clone(), relabelled), change, &mut report).await;
         if let Some(api) = fleet.lock_api().filter(|_| !report.done.is_empty()) {
             self.record_author(api).await;
         }

@@ -17,6 +17,7 @@ mod rotate;
 mod signer;
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
@@ -157,7 +158,7 @@ impl<'a> Cluster<'a> {
         let next = |config: &MachineConfig| (config.header.machine.to_string(), config.header.serial + 1);
         let mut fleet = self.fleet(&[])?;
         fleet.check_api().await;
-        fleet.preview(&Goal::Configs(self.current.values().map(next).collect())).await
+        fleet.preview(&Goal::Configs(self.current.values().map(next).collect(), BTreeMap::new())).await
     }
 
     /// Renews all certificates and tokens that machines cannot renew by themselves.
@@ -226,18 +227,23 @@ impl<'a> Cluster<'a> {
             self.history.add(&first.header);
             self.history.write(&self.directory.join(directory::MACHINES))?;
         }
-        let mut new = Vec::new();
+        let (mut new, mut relabelled) = (Vec::new(), BTreeMap::new());
         for config in configs {
             directory::write_config(&self.directory, &config, &self.key)?;
             let name = config.header.machine.clone();
-            if self.current.insert(name.clone(), config).is_none() {
-                new.push(name);
+            match self.current.get(&name) {
+                None => new.push(name.clone()),
+                Some(old) if old.header.mac == config.header.mac && old.differs_only_in_labels(&config) => {
+                    relabelled.insert(name.to_string(), old.header.serial);
+                }
+                Some(_) => {}
             }
+            self.current.insert(name, config);
         }
         let leaving = removed.iter().filter_map(|name| self.current.get(name).cloned());
         write_inventory(&self.directory, &Inventory::of(&self.plan).with(leaving))?;
         self.save_for_git()?;
-        self.deliver(&removed, &new, old_api).await?;
+        self.deliver(&removed, &new, relabelled, old_api).await?;
         // A machine that was waiting to join may have done so until it was shut down.
         self.remove_members(&removed).await?;
         for name in removed {

@@ -11,14 +11,16 @@ use super::systems::{self, Systems};
 
 /// Workers that get a config at the same time.
 const CONFIGS_AT_ONCE: usize = 16;
+/// Machines of any role that get new labels at the same time.
+const LABELS_AT_ONCE: usize = 64;
 
 /// The state that a rollout brings machines to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
     /// Each machine runs the system of its role. The number of workers that reboot at the same time.
     Systems(Systems, usize),
-    /// Each machine uses its config with this serial.
-    Configs(BTreeMap<String, u64>),
+    /// Each machine uses its config with this serial. The serials of configs from which only labels and taints differ.
+    Configs(BTreeMap<String, u64>, BTreeMap<String, u64>),
     /// These machines have done something once, such as a reboot. The number of workers that do it at the same time.
     Once(BTreeSet<String>, usize),
 }
@@ -49,7 +51,7 @@ impl Goal {
         match self {
             Self::Systems(systems, _) => systems::is_pending(machine, systems),
             // A machine that is not healthy may have been interrupted while it applied its config.
-            Self::Configs(serials) => serials.get(&machine.name).is_some_and(|serial| {
+            Self::Configs(serials, _) => serials.get(&machine.name).is_some_and(|serial| {
                 machine.config.is_some_and(|config| config < *serial || machine.system.is_err())
             }),
             Self::Once(names, _) => machine.answers() && names.contains(&machine.name),
@@ -59,16 +61,22 @@ impl Goal {
     /// Whether services of the machine may stop.
     fn interrupts(&self, machine: &Machine) -> bool {
         match self {
-            Self::Configs(serials) => {
+            Self::Configs(serials, _) => {
                 serials.get(&machine.name).is_some_and(|serial| machine.config < Some(*serial))
             }
             Self::Systems(..) | Self::Once(..) => true,
         }
     }
 
+    /// Whether the machine is healthy, and restarts only its agents.
+    fn only_relabels(&self, machine: &Machine) -> bool {
+        let Self::Configs(_, relabelled) = self else { return false };
+        machine.system.is_ok() && relabelled.get(&machine.name).is_some_and(|it| machine.config == Some(*it))
+    }
+
     fn workers_at_once(&self) -> usize {
         match self {
-            Self::Configs(_) => CONFIGS_AT_ONCE,
+            Self::Configs(..) => CONFIGS_AT_ONCE,
             Self::Systems(_, workers) | Self::Once(_, workers) => (*workers).max(1),
         }
     }
@@ -77,7 +85,7 @@ impl Goal {
     pub fn check(&self, machines: &[Machine]) -> Result<()> {
         let objections = match self {
             Self::Systems(systems, _) => systems::objections(machines, systems),
-            Self::Configs(_) | Self::Once(..) => Vec::new(),
+            Self::Configs(..) | Self::Once(..) => Vec::new(),
         };
         ensure!(objections.is_empty(), "the cluster cannot be upgraded now:\n  {}", objections.join("\n  "));
         Ok(())
@@ -87,7 +95,7 @@ impl Goal {
     pub fn left_out(&self, machines: &[Machine]) -> Vec<String> {
         match self {
             Self::Systems(systems, _) => systems::left_out(machines, systems),
-            Self::Configs(serials) => silent(machines, |name| serials.contains_key(name)),
+            Self::Configs(serials, _) => silent(machines, |name| serials.contains_key(name)),
             Self::Once(names, _) => silent(machines, |name| names.contains(name)),
         }
     }
@@ -96,7 +104,7 @@ impl Goal {
     fn turn(&self, machine: &Machine) -> impl Ord + use<> {
         let order = match self {
             Self::Systems(..) => [Part::Etcd, Part::ControlPlane, Part::Lb],
-            Self::Configs(_) | Self::Once(..) => [Part::Lb, Part::Etcd, Part::ControlPlane],
+            Self::Configs(..) | Self::Once(..) => [Part::Lb, Part::Etcd, Part::ControlPlane],
         };
         // New members can join etcd only when all others know them.
         let joins = machine.parts.contains(&Part::Etcd) && !machine.serving.contains(&Part::Etcd);
@@ -127,6 +135,12 @@ pub fn plan(machines: &[Machine], goal: &Goal, done: &BTreeSet<String>) -> Plan 
         }
     }
     pending.sort_by_key(|machine| goal.turn(machine));
+    let names = |group: &[&Machine]| group.iter().map(|machine| machine.name.clone()).collect();
+    if pending.iter().all(|machine| goal.only_relabels(machine)) {
+        let (first, rest) = pending.split_at(if done.is_empty() { pending.len().min(1) } else { 0 });
+        plan.groups = first.chunks(1).chain(rest.chunks(LABELS_AT_ONCE)).map(names).collect();
+        return plan;
+    }
     let (workers, others): (Vec<&Machine>, Vec<&Machine>) =
         pending.into_iter().partition(|machine| machine.is_worker());
     // A first worker shows whether the change works, before others follow in groups.
@@ -140,9 +154,8 @@ pub fn plan(machines: &[Machine], goal: &Goal, done: &BTreeSet<String>) -> Plan 
     let groups: Vec<&[&Machine]> = match goal {
         Goal::Systems(..) => others.chain(workers).collect(),
         // A bad config does the least harm on a worker.
-        Goal::Configs(_) | Goal::Once(..) => workers.chain(others).collect(),
+        Goal::Configs(..) | Goal::Once(..) => workers.chain(others).collect(),
     };
-    let names = |group: &[&Machine]| group.iter().map(|machine| machine.name.clone()).collect();
     plan.groups = groups.into_iter().filter(|group| !group.is_empty()).map(names).collect();
     plan
 }
@@ -211,7 +224,11 @@ mod tests {
     }
 
     fn configs(machines: &[Machine]) -> Goal {
-        Goal::Configs(machines.iter().map(|machine| (machine.name.clone(), 2)).collect())
+        Goal::Configs(serials(machines, 2), BTreeMap::new())
+    }
+
+    fn serials(machines: &[Machine], serial: u64) -> BTreeMap<String, u64> {
+        machines.iter().map(|machine| (machine.name.clone(), serial)).collect()
     }
 
     fn order(plan: &Plan) -> String {
@@ -229,6 +246,18 @@ mod tests {
         machines[2].has_joined = false;
         let found = plan(&machines, &configs(&machines), &BTreeSet::new());
         assert_eq!(order(&found), "w1 w2+w3 lb2 lb1 etcd2 etcd3 cp1 cp2 etcd1");
+    }
+
+    #[test]
+    fn labels_reach_all_roles_together_unless_a_machine_has_missed_a_config() {
+        let mut machines = cluster(293);
+        let goal = Goal::Configs(serials(&machines, 2), serials(&machines, 1));
+        let sizes = |machines: &[Machine]| {
+            plan(machines, &goal, &BTreeSet::new()).groups.iter().map(Vec::len).collect::<Vec<_>>()
+        };
+        assert_eq!(sizes(&machines), [1, 64, 64, 64, 64, 43]);
+        machines[2].config = Some(0);
+        assert!(sizes(&machines).ends_with(&[1; 7]));
     }
 
     #[test]

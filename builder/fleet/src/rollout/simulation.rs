@@ -120,7 +120,10 @@ impl Simulated {
                     machines.iter().map(|machine| (machine.role.clone(), system(2, "1.37.0", "3.6.18")));
                 Goal::Systems(roles.collect(), rng.usize(1..9))
             }
-            1 => Goal::Configs(names(&machines).into_iter().map(|name| (name, CONFIG)).collect()),
+            1 => Goal::Configs(
+                names(&machines).into_iter().map(|name| (name, CONFIG)).collect(),
+                BTreeMap::new(),
+            ),
             _ => Goal::Once(names(&machines).into_iter().collect(), rng.usize(1..9)),
         };
         let mut state = State {
@@ -141,7 +144,7 @@ impl Simulated {
         let mut machine = machine.clone();
         match &self.goal {
             Goal::Systems(systems, _) => machine.system = Ok(systems[&machine.role].clone()),
-            Goal::Configs(serials) => machine.config = serials.get(&machine.name).copied(),
+            Goal::Configs(serials, _) => machine.config = serials.get(&machine.name).copied(),
             Goal::Once(..) => {}
         }
         machine

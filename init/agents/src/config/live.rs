@@ -42,15 +42,7 @@ pub(super) fn on_trial(running: &MachineConfig, next: &MachineConfig) -> Option<
 }
 
 pub(super) fn proof(running: &MachineConfig, next: &MachineConfig) -> Proof {
-    let without_labels = |config: &MachineConfig| {
-        let mut config = MachineConfig { header: running.header.clone(), ..config.clone() };
-        for machine in &mut config.cluster.machines {
-            machine.labels.clear();
-            machine.taints.clear();
-        }
-        config
-    };
-    if without_labels(running) == without_labels(next) {
+    if running.differs_only_in_labels(next) {
         Proof::Ready
     } else if (&running.system, &running.network) == (&next.system, &next.network) {
         Proof::SteadyAfterRestarts
