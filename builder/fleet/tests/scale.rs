@@ -39,8 +39,8 @@ use tokio_rustls::TlsAcceptor;
 /// Workers, besides two load balancers, three members of etcd and three control planes.
 const WORKERS: usize = 292;
 
-/// The time in which a machine of the lab restarts its agents for a label: see `trials::a_label`.
-const TRIAL: Duration = Duration::from_secs(4);
+/// The time that a machine of the lab needs for a label: `trials::a_label` takes 10 s for two groups.
+const TRIAL: Duration = Duration::from_secs(5);
 
 /// Connections to all machines.
 #[derive(Debug, Default)]
