@@ -26,6 +26,7 @@ fn main() -> ExitCode {
         _ if std::process::id() == 1 => first_process(&arguments),
         Some((program, rest)) if program == "agent" => agents::main(rest),
         Some((program, [])) if program == "apid" => process::run(apid::run),
+        Some((program, [until])) if program == "debug" => process::run(|| agents::debug::run(until)),
         Some((program, rest)) if program == "etcd" => agents::etcd::start(rest),
         Some((program, rest)) if program == "keepalived" => agents::keepalived::main(rest),
         Some((program, rest)) if program == "kubelet" => agents::kubelet::main(rest),

@@ -1,14 +1,15 @@
 //! `slipway build`: images of roles, kernels and tools for the host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use fleet::cluster::{directory, keys};
-use images::build::Options;
+use fleet::cluster::{Plan, directory, keys};
+use images::build::{BuildContext, Options};
 use images::compose::TrustedKey;
 use images::emit::{Medium, RoleImage, SecureBootKey, Signatures};
+use images::lock::own;
 use images::make::{Made, Order, make};
 use images::profile::{ComponentName, Profiles};
 use images::size::{Sizes, mib};
@@ -18,8 +19,8 @@ use crate::{Context, OUT, freshness};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Roles to build images for
-    #[arg(value_name = "ROLE", required_unless_present = "components")]
+    /// Roles to build images for. Default with --cluster: those of its machines
+    #[arg(value_name = "ROLE", required_unless_present_any = ["components", "cluster"])]
     roles: Vec<String>,
     /// Also build this component, such as `kernel` (for machines), `kernel-um` (for labs without QEMU) or `kubectl`
     #[arg(long = "component", value_name = "NAME")]
@@ -30,7 +31,7 @@ pub struct Args {
     /// Minor version of Kubernetes in the images, such as `1.37`. Default: the one in the profiles
     #[arg(long, value_name = "VERSION")]
     kubernetes: Option<String>,
-    /// Add the `kernel-arguments` and `guest-agents` of the cluster in this directory
+    /// Use the `kernel-arguments`, `guest-agents` and lock of the cluster in this directory
     #[arg(long, value_name = "DIR")]
     cluster: Option<PathBuf>,
     /// Compile faster, into larger programs. For development
@@ -62,7 +63,12 @@ impl Args {
     }
 }
 
-pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
+pub fn run(mut args: Args, context: &Context) -> anyhow::Result<()> {
+    if let Some(cluster) =
+        args.cluster.as_deref().filter(|_| args.roles.is_empty() && args.components.is_empty())
+    {
+        args.roles = roles_of(&directory::read_plan(cluster, &context.catalog()?)?);
+    }
     let has_keys = !args.roles.is_empty() && !args.trust_first;
     if has_keys && args.trust_keys.is_empty() {
         crate::keys::create_first(context)?;
@@ -87,7 +93,7 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     if let Some(version) = &args.kubernetes {
         build.profiles.use_kubernetes(version)?;
     }
-    add_cluster(&mut build.profiles, args.cluster.as_deref(), context)?;
+    add_cluster(&mut build, args.cluster.as_deref(), context)?;
     if args.dev {
         build.profiles.compile_for_development();
     }
@@ -98,15 +104,32 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     inputs.map_or(Ok(()), |inputs| freshness::record(&order, &inputs))
 }
 
-/// Adds the settings of a cluster to all roles.
-pub fn add_cluster(profiles: &mut Profiles, cluster: Option<&Path>, context: &Context) -> anyhow::Result<()> {
+/// Adds the settings of a cluster to all roles, and uses its lock.
+pub fn add_cluster(
+    build: &mut BuildContext,
+    cluster: Option<&Path>,
+    context: &Context,
+) -> anyhow::Result<()> {
     let Some(cluster) = cluster else { return Ok(()) };
-    let plan = directory::read_plan(cluster, &context.catalog()?)?;
+    add_settings(&mut build.profiles, &directory::read_plan(cluster, &context.catalog()?)?)?;
+    own::apply(build, cluster)
+}
+
+pub fn add_settings(profiles: &mut Profiles, plan: &Plan) -> anyhow::Result<()> {
     profiles.roles.values_mut().try_for_each(|role| role.add_system(&plan.system))
 }
 
+pub fn roles_of(plan: &Plan) -> Vec<String> {
+    plan.machines
+        .iter()
+        .map(|machine| machine.role.to_string())
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect()
+}
+
 /// Signs with the Secure Boot key, if there is one.
-fn signatures() -> anyhow::Result<Signatures> {
+pub fn signatures() -> anyhow::Result<Signatures> {
     let key = SecureBootKey::in_directory(&keys::default_directory()?);
     Ok(if key.exists() { Signatures::Key(key) } else { Signatures::None })
 }

@@ -1,6 +1,7 @@
 //! What all commands get from the global options.
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use anyhow::Context as _;
 use images::build::{BuildContext, Options};
@@ -88,10 +89,23 @@ impl Context {
             .init();
     }
 
-    /// Prints the error that ended the command.
-    pub fn report(&self, error: &anyhow::Error) {
+    /// Prints the error that ended the command, and returns the exit status.
+    #[must_use]
+    pub fn report(&self, error: &anyhow::Error) -> ExitCode {
+        if let Some(Exit(status)) = error.downcast_ref() {
+            return ExitCode::from(*status);
+        }
         let text = format!("{error:#}");
         // The JSON document on stdout is complete and already has each machine's error.
-        if error.is::<node::Failed>() { self.progress.complain(&text) } else { self.progress.error(&text) }
+        match error.is::<node::Failed>() {
+            true => self.progress.complain(&text),
+            false => self.progress.error(&text),
+        }
+        ExitCode::FAILURE
     }
 }
+
+/// Ends a command that has printed its result, with a status other than 0.
+#[derive(Debug, thiserror::Error)]
+#[error("exit status {0}")]
+pub(crate) struct Exit(pub u8);

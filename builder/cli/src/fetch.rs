@@ -20,6 +20,9 @@ pub struct Args {
     /// Also download this tool set, such as `qemu`
     #[arg(long = "tools", value_name = "NAME")]
     tools: Vec<String>,
+    /// Use the lock of the cluster in this directory
+    #[arg(long, value_name = "DIR")]
+    cluster: Option<PathBuf>,
     /// Also write the sources to this file, such as `sources.tar.zst`
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -29,7 +32,8 @@ pub struct Args {
 }
 
 pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
-    let build = context.build(context.options())?;
+    let mut build = context.build(context.options())?;
+    crate::build::add_cluster(&mut build, args.cluster.as_deref(), context)?;
     let profiles = &build.profiles;
     let mut written = None;
     let Summary { downloaded, bytes, from_store } = if let Some(path) = &args.input {

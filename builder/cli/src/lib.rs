@@ -65,8 +65,8 @@ struct Global {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Pin the profiles' inputs by digest in `profiles/slipway.lock`
-    Lock,
+    /// Pin the newest fixes of Debian, Kubernetes, etcd, containerd and runc
+    Lock(lock::Args),
     /// Download sources, or carry them in a file to a site without internet
     Fetch(fetch::Args),
     /// Build images, kernels and tools
@@ -120,7 +120,7 @@ impl Cli {
 
     pub fn run(self, context: &Context) -> anyhow::Result<()> {
         match self.verb {
-            Verb::Lock => lock::run(context),
+            Verb::Lock(args) => lock::run(&args, context),
             Verb::Fetch(args) => fetch::run(args, context),
             Verb::Build(args) => build::run(args, context),
             Verb::Verify(args) => verify::run(args, context),

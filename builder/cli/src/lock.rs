@@ -1,23 +1,73 @@
 //! `slipway lock`
 
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use fleet::cluster::directory::PLAN;
+use images::lock::own::{self, Change};
+use images::lock::renew::{Renewed, renew};
+use images::lock::{Lock, LockedPackage};
+
 use crate::Context;
 
-/// Prints the packages that changed.
-#[cfg(feature = "lock")]
-pub fn run(context: &Context) -> anyhow::Result<()> {
-    use std::collections::BTreeSet;
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Renew `slipway.lock` in this cluster's directory. Default: `profiles/slipway.lock` of the checkout
+    #[arg(long, value_name = "DIR")]
+    cluster: Option<PathBuf>,
+    /// Leave this as it is: `kubernetes`, `etcd`, `containerd`, `runc`, `go`, or a component such as `kernel`
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "cluster")]
+    keep: Vec<String>,
+    /// Also trust this OpenPGP key for the archive: a new one of Debian, or that of your own mirror
+    #[arg(long = "archive-key", value_name = "FILE.asc", requires = "cluster")]
+    archive_keys: Vec<PathBuf>,
+}
 
-    use images::lock::renew::{Renewed, renew};
-    use images::lock::{Lock, LockedPackage};
+pub fn run(args: &Args, context: &Context) -> Result<()> {
+    ensure!(!context.options().offline, "renewing the lock needs Debian's archive: leave out --offline");
+    match &args.cluster {
+        Some(cluster) => of_cluster(cluster, args, context),
+        None => of_checkout(context),
+    }
+}
 
-    anyhow::ensure!(
-        context.checkout()?.is_some(),
-        "the lock belongs to a checkout of Slipway: change to its directory, or name it with --root DIR"
+fn of_cluster(cluster: &Path, args: &Args, context: &Context) -> Result<()> {
+    let name = cluster.display();
+    ensure!(
+        cluster.join(PLAN).is_file(),
+        "{name} has no {PLAN}: name the directory that slipway cluster new made"
     );
-    let options = context.options();
-    anyhow::ensure!(!options.offline, "renewing the lock needs Debian's archive: leave out --offline");
-    let servers = options.mirror.find()?;
-    let profiles = context.profiles()?;
+    let report = own::renew(context.build(context.options())?, cluster, &args.keep, &args.archive_keys)?;
+    if context.json {
+        println!(
+            "{}",
+            serde_json::json!({ "event": "result", "changed": report.changed, "kept": report.kept })
+        );
+        return Ok(());
+    }
+    for Change { name, from, to } in &report.changed {
+        match (from.is_empty(), to.is_empty()) {
+            (true, _) => println!("{name}: new, {to}"),
+            (_, true) => println!("{name}: no longer needed"),
+            _ => println!("{name}: {from} -> {to}"),
+        }
+    }
+    report.kept.iter().for_each(|(name, why)| println!("{name} keeps its version: {why}"));
+    let (changed, kept) = (report.changed.len(), report.kept.len());
+    let next = if changed > 0 {
+        format!(". Next: slipway upgrade --all --build --cluster {name}")
+    } else {
+        String::new()
+    };
+    println!("{}: {changed} changed, {kept} not renewed{next}", cluster.join(own::FILE).display());
+    Ok(())
+}
+
+/// Prints the packages that changed.
+fn of_checkout(context: &Context) -> Result<()> {
+    ensure!(context.checkout()?.is_some(), "name the cluster whose lock to renew, with --cluster DIR");
+    let (servers, profiles) = (context.options().mirror.find()?, context.profiles()?);
     let Renewed { lock, previous } = renew(&profiles, &context.store()?, servers, &context.progress)?;
     let key = |package: &LockedPackage| (package.name.clone(), package.version.clone());
     let old: BTreeSet<_> = previous.iter().flat_map(Lock::packages).map(key).collect();
@@ -46,12 +96,4 @@ pub fn run(context: &Context) -> anyhow::Result<()> {
         removed.len()
     );
     Ok(())
-}
-
-/// Verifying Debian's signatures needs an OpenPGP implementation, a third of this program's dependencies.
-#[cfg(not(feature = "lock"))]
-pub fn run(_: &Context) -> anyhow::Result<()> {
-    anyhow::bail!(
-        "this slipway was built without `lock`: run `cargo run --package slipway --features lock -- lock`"
-    )
 }

@@ -16,9 +16,6 @@ fn main() -> ExitCode {
     let outcome = if cli.only_prints() { slipway::die_of_broken_pipe() } else { Ok(()) };
     match outcome.map_err(Into::into).and_then(|()| cli.run(&context)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            context.report(&error);
-            ExitCode::FAILURE
-        }
+        Err(error) => context.report(&error),
     }
 }

@@ -40,7 +40,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
     if let Some(version) = &args.kubernetes {
         build.profiles.use_kubernetes(version)?;
     }
-    build::add_cluster(&mut build.profiles, args.cluster.as_deref(), context)?;
+    build::add_cluster(&mut build, args.cluster.as_deref(), context)?;
     images::verify::verify(&Arc::new(build), &file, &role, trusted)?;
     if context.json {
         println!("{}", serde_json::json!({"event": "result", "identical": true}));

@@ -5,6 +5,8 @@ pub mod cluster;
 pub mod kubernetes;
 pub mod monitor;
 pub mod node;
+pub mod probe;
 pub mod recovery;
 pub mod rollout;
+pub mod support;
 mod wait;

@@ -44,7 +44,6 @@ pub fn goroot(store: &Store, go: &LockedGo) -> anyhow::Result<PathBuf> {
 }
 
 /// Downloads a toolchain for the lock, with the Go in `bootstrap`.
-#[cfg(feature = "lock")]
 pub fn resolve_toolchain(store: &Store, bootstrap: &Path, version: &str) -> anyhow::Result<LockedGo> {
     let scratch = tempfile::tempdir_in(store.root().join("tmp")).context("creating a scratch directory")?;
     let download = download(bootstrap, version, scratch.path())?;
@@ -232,7 +231,7 @@ fn go_mod(
 }
 
 /// A go command with the user's configuration for downloads.
-fn command(go: &Path, cache: &Path) -> Command {
+pub(crate) fn command(go: &Path, cache: &Path) -> Command {
     let mut command = Command::new(go);
     command
         .env_remove("GOROOT")

@@ -3,6 +3,7 @@
 //! Images are made in five steps: `lock` pins inputs by digest, `store` has them, `build` makes components, `compose`
 //! merges the components of a role into a root file system, and `emit` writes the files that boot.
 
+pub mod audit;
 pub mod build;
 pub mod bundle;
 pub mod compose;

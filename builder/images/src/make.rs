@@ -129,8 +129,7 @@ fn make_image(
     let making = || format!("making the image of role {role}");
     let task = progress.task("image", role, Amount::Unknown);
     let rootfs = compose::compose(profiles.role(role)?, profiles, lock, built, trusted)?;
-    let sbom = sbom::document(&rootfs, profiles, lock, built)?;
-    let image = emit::role(store, &rootfs, sbom, &|text| task.message(text)).with_context(making)?;
+    let image = emit::role(store, &rootfs, &|text| task.message(text)).with_context(making)?;
     emit::publish(&image.files, directory).with_context(making)?;
     task.finish(if image.from_store { Outcome::FromStore } else { Outcome::Done(String::new()) });
     Ok((rootfs, image))

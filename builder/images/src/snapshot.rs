@@ -56,7 +56,7 @@ impl std::fmt::Display for Snapshot {
 /// locks have no time.
 pub(crate) fn times(suite: &LockedSuite) -> Vec<Timestamp> {
     let imported = IMPORTED_AFTER.iter().filter_map(|delay| suite.signed_at().ok()?.checked_add(*delay).ok());
-    suite.snapshot.into_iter().chain(imported).collect()
+    suite.snapshot.into_iter().chain(imported).chain(suite.earlier.iter().rev().copied()).collect()
 }
 
 #[cfg(test)]

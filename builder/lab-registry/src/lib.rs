@@ -1,7 +1,9 @@
 //! The images of `slipway lab load`. They are in the lab's directory, and `server` serves them to the machines.
+//! `plain` reads the same archives for `slipway debug`.
 
 pub mod archive;
 mod compressed;
+pub mod plain;
 pub mod room;
 pub mod server;
 

@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod cluster;
 pub mod config;
+pub mod debug;
 pub mod devices;
 pub mod enrol;
 pub mod etcd;
@@ -10,6 +11,7 @@ pub mod firewall;
 pub mod guest;
 pub(crate) mod health;
 pub mod host_name;
+pub mod inspect;
 pub mod keepalived;
 pub mod kernel_settings;
 pub mod kubelet;
@@ -46,6 +48,7 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
         "etcd" => Some(|| Ok(etcd::run()?)),
         "firewall" => Some(|| firewall::run()),
         "host-name" => Some(|| Ok(host_name::run()?)),
+        "inspect" => Some(|| Ok(inspect::run()?)),
         "install" => Some(|| Ok(storage::install::run()?)),
         "storage" => Some(|| Ok(storage::run()?)),
         "kernel-settings" => Some(|| Ok(kernel_settings::run()?)),

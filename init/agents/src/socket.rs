@@ -1,13 +1,16 @@
 //! Unix sockets for other services of the machine.
 
 use std::fs::{self, Permissions};
-use std::io;
+use std::io::{self, BufRead, Read as _, Write};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 
 use machine_config::service::Group;
+use node_api::limits::BODY_BYTES_MAX;
 use node_common::files::{self, FileError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Replaces the socket of an earlier process. Only members of `clients` may connect.
 pub(crate) fn listen(path: &Path, clients: Group) -> Result<UnixListener, FileError> {
@@ -19,4 +22,19 @@ pub(crate) fn listen(path: &Path, clients: Group) -> Result<UnixListener, FileEr
         Ok(listener)
     };
     open().map_err(|source| FileError::new("listening on", path, source))
+}
+
+/// Reads a line of JSON from the node API.
+pub(crate) fn receive<T: DeserializeOwned>(client: &mut impl BufRead) -> io::Result<T> {
+    let mut line = Vec::new();
+    // The node API adds its own fields to a body.
+    client.take(2 * BODY_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
+    Ok(serde_json::from_slice(&line)?)
+}
+
+/// Writes a line of JSON.
+pub(crate) fn send(mut client: impl Write, document: &impl Serialize) -> io::Result<()> {
+    let mut line = serde_json::to_vec(document)?;
+    line.push(b'\n');
+    client.write_all(&line)
 }

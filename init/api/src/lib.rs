@@ -1,6 +1,7 @@
 //! The node API's types: routes, requests, replies, roles and limits. JSON over HTTP/1.1 and mutual TLS 1.3.
 
 pub mod health;
+pub mod inspect;
 pub mod limits;
 pub mod reply;
 pub mod request;

@@ -45,3 +45,17 @@ pub const CONNECTION_AGE_MAX: Duration = Duration::from_secs(12 * 3600);
 pub const CONFIRM_WITHIN: Duration = Duration::from_secs(60);
 /// A machine rolls a config back if it is not healthy in this time.
 pub const HEALTHY_WITHIN: Duration = Duration::from_secs(180);
+
+/// Checks in a request. They run at the same time.
+pub const CHECKS_MAX: usize = 32;
+/// For the slowest check, after a slow name server.
+pub const PROBE_ANSWER_WITHIN: Duration = Duration::from_secs(60);
+/// Of a file that a client reads.
+pub const READ_BYTES_MAX: u64 = 4 << 20;
+/// Of a directory that a client lists.
+pub const READ_ENTRIES_MAX: usize = 20_000;
+pub const CAPTURE_SECONDS_MAX: u32 = 3600;
+pub const CAPTURE_BYTES_MAX: u64 = 1 << 30;
+/// Of a debug container's unpacked image, which is in memory.
+pub const DEBUG_BYTES_MAX: u64 = 2 << 30;
+pub const DEBUG_WITHIN: Duration = Duration::from_secs(4 * 3600);

@@ -3,13 +3,15 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::wire;
+use crate::{Verb, wire};
 
 wire! {
-    /// Each role includes the ones before it.
+    /// Each role includes the ones before it, except that an operator may not upgrade.
     #[derive(Copy, Eq, PartialOrd, Ord, Hash)]
     pub enum Role {
         Reader,
+        /// May read, and install signed updates
+        Upgrader,
         /// May read, and control services
         Operator,
         /// All permissions, including reboot and shutdown
@@ -22,11 +24,12 @@ const ORGANIZATION: &str = "slipway:";
 
 impl Role {
     /// Lowest first.
-    pub const ALL: [Self; 3] = [Self::Reader, Self::Operator, Self::Admin];
+    pub const ALL: [Self; 4] = [Self::Reader, Self::Upgrader, Self::Operator, Self::Admin];
 
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Reader => "reader",
+            Self::Upgrader => "upgrader",
             Self::Operator => "operator",
             Self::Admin => "admin",
         }
@@ -44,8 +47,10 @@ impl Role {
         roles.next().is_none().then_some(role)
     }
 
-    pub fn suffices_for(self, needed: Self) -> bool {
-        self >= needed
+    pub fn may(self, verb: Verb) -> bool {
+        let upgrades =
+            matches!(verb, Verb::UpgradeOffer | Verb::UpgradeWrite | Verb::UpgradeBoot | Verb::EtcdLead);
+        self >= verb.route().role || (self == Self::Upgrader && upgrades)
     }
 }
 
@@ -60,7 +65,7 @@ pub struct InvalidRole;
 
 impl fmt::Display for InvalidRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("invalid role: use reader, operator or admin")
+        f.write_str("invalid role: use reader, upgrader, operator or admin")
     }
 }
 
@@ -79,12 +84,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_role_includes_the_lower_ones() {
-        for (low, role) in Role::ALL.into_iter().enumerate() {
-            for (other, needed) in Role::ALL.into_iter().enumerate() {
-                assert_eq!(role.suffices_for(needed), low >= other, "{role} for {needed}");
-            }
-        }
+    fn an_upgrader_changes_nothing_but_the_system() {
+        let more = |role: Role| {
+            let verbs = crate::verb::TABLE.iter().map(|route| route.verb);
+            verbs.filter(|verb| role.may(*verb) && !Role::Reader.may(*verb)).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            more(Role::Upgrader),
+            [Verb::EtcdLead, Verb::UpgradeOffer, Verb::UpgradeWrite, Verb::UpgradeBoot]
+        );
+        assert!(Role::Operator.may(Verb::Stop) && !Role::Operator.may(Verb::UpgradeBoot));
+        assert!(crate::verb::TABLE.iter().all(|route| Role::Admin.may(route.verb)));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
 use crate::verb::{Method, Route, SERVICE, Shape, TABLE, Verb};
-use crate::{PORT, reply, request};
+use crate::{PORT, Role, inspect, reply, request};
 
 const SCHEMAS: &str = "/components/schemas";
 
@@ -31,7 +31,7 @@ pub fn openapi() -> Value {
             "title": "Slipway node API",
             "version": "1",
             "description": "API of one machine. TLS 1.3 with client certificates, whose organization (O=) is the role: \
-                            slipway:reader, slipway:operator or slipway:admin.",
+                            slipway:reader, slipway:upgrader, slipway:operator or slipway:admin.",
             "license": { "name": "Apache-2.0 OR MIT", "identifier": "Apache-2.0" },
         },
         "servers": [{ "url": format!("https://{{machine}}:{PORT}"),
@@ -46,10 +46,11 @@ pub fn openapi() -> Value {
 }
 
 fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
+    let or = if route.role > Role::Upgrader && Role::Upgrader.may(route.verb) { " or upgrader" } else { "" };
     let mut operation = json!({
         "operationId": operation_id(route.verb),
         "summary": route.about,
-        "description": format!("Needs the role {}.", route.role),
+        "description": format!("Needs the role {}{or}.", route.role),
         "x-slipway-role": route.role,
         "responses": {
             "200": { "description": "success", "content": content(route, schemas) },
@@ -69,6 +70,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     if let Some(body) = body(route.verb, schemas) {
         let (kind, required) = match route.verb {
             Verb::Configure | Verb::TryConfig => ("text/plain", true),
+            Verb::Probe | Verb::Read | Verb::Capture | Verb::Debug => ("application/json", true),
             verb => ("application/json", matches!(verb, Verb::Signal | Verb::EtcdRestore | Verb::WipeDisk)),
         };
         operation["requestBody"] = json!({ "required": required, "content": { kind: { "schema": body } } });
@@ -125,6 +127,12 @@ fn content(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         | Verb::EtcdRestore => schemas.subschema_for::<reply::Etcd>(),
         Verb::Upgrade | Verb::UpgradeWrite => schemas.subschema_for::<reply::Upgrade>(),
         Verb::UpgradeOffer => schemas.subschema_for::<reply::MissingBlocks>(),
+        Verb::Sbom => schemas.subschema_for::<Map<String, Value>>(),
+        Verb::AuditLog => schemas.subschema_for::<reply::AuditLog>(),
+        Verb::Probe => schemas.subschema_for::<inspect::Probes>(),
+        Verb::Read => schemas.subschema_for::<inspect::Contents>(),
+        Verb::Capture => schemas.subschema_for::<inspect::Captured>(),
+        Verb::Debug => schemas.subschema_for::<inspect::DebugOutput>(),
         Verb::Metrics | Verb::EtcdSnapshot => return json!({}),
     };
     json!({ kind: { "schema": schema } })
@@ -141,6 +149,10 @@ fn body(verb: Verb, schemas: &mut SchemaGenerator) -> Option<Value> {
         Verb::EtcdRemove => schemas.subschema_for::<request::EtcdRemoveRequest>(),
         Verb::EtcdSnapshot => schemas.subschema_for::<request::EtcdSnapshotRequest>(),
         Verb::EtcdRestore => schemas.subschema_for::<request::EtcdRestoreRequest>(),
+        Verb::Probe => schemas.subschema_for::<inspect::ProbeRequest>(),
+        Verb::Read => schemas.subschema_for::<inspect::ReadRequest>(),
+        Verb::Capture => schemas.subschema_for::<inspect::CaptureRequest>(),
+        Verb::Debug => schemas.subschema_for::<inspect::DebugRequest>(),
         _ => return None,
     };
     Some(schema.into())

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::limits::{ANSWER_WITHIN, ETCD_ANSWER_WITHIN, UPGRADE_ANSWER_WITHIN, WIPE_ANSWER_WITHIN};
+use crate::limits::{
+    ANSWER_WITHIN, ETCD_ANSWER_WITHIN, PROBE_ANSWER_WITHIN, UPGRADE_ANSWER_WITHIN, WIPE_ANSWER_WITHIN,
+};
 use crate::role::Role;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +68,7 @@ macro_rules! table {
             pub const fn answer_within(self) -> Duration {
                 match self {
                     Self::EtcdDefrag | Self::EtcdRecover | Self::EtcdRemove | Self::EtcdSnapshot | Self::EtcdUpload => ETCD_ANSWER_WITHIN,
+                    Self::Probe => PROBE_ANSWER_WITHIN,
                     Self::WipeDisk => WIPE_ANSWER_WITHIN,
                     Self::UpgradeOffer | Self::UpgradeWrite | Self::UpgradeRollback => UPGRADE_ANSWER_WITHIN,
                     _ => ANSWER_WITHIN,
@@ -118,6 +121,12 @@ table! {
     Reboot: Post "/v1/reboot", Admin, Document, "Reboot the machine";
     Shutdown: Post "/v1/shutdown", Admin, Document, "Shut the machine down";
     ResetMachine: Post "/v1/reset", Admin, Document, "Reboot into the state before the first config";
+    Sbom: Get "/v1/sbom", Reader, Document, "Get the software bill of materials of the running system, as SPDX";
+    AuditLog: Get "/v1/audit-log", Reader, Document, "Show who has changed what";
+    Probe: Post "/v1/inspect/probe", Operator, Document, "Check the network from the machine";
+    Read: Post "/v1/inspect/read", Operator, Document, "Read a file or list a directory";
+    Capture: Post "/v1/inspect/capture", Admin, Lines, "Capture packets";
+    Debug: Post "/v1/inspect/debug", Admin, Lines, "Run a container on the host, if the config allows it";
     Metrics: Get "/metrics", Reader, Metrics, "Get metrics for Prometheus";
 }
 

@@ -14,30 +14,45 @@ use node_api::limits::{
     PATH_BYTES_MAX,
 };
 use node_api::reply::{ErrorCode, Etcd, MissingBlocks, Upgrade};
-use node_api::verb::{Found, Shape, Verb, find};
+use node_api::verb::{Found, Method, Shape, Verb, find};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::agent::Agent;
+use super::audit_log::{self, AuditLog};
 use super::client_limits::ClientLimits;
 use super::error::ApiError;
 use super::etcd;
 use super::host::observe::Host;
+use super::inspect::DebugInput;
 use super::logs::Logs;
 use super::pid1::Pid1;
 use node_common::control::message::{Answer, Request as Pid1Request};
-use node_common::disk_requests;
 use node_common::etcd::EtcdRequest;
 use node_common::upgrade::{self, UpgradeRequest};
+use node_common::{disk_requests, paths};
 
 pub type Body = UnsyncBoxBody<Bytes, Infallible>;
 
+const LINES: &str = "application/x-ndjson";
+
 /// Identity from the client certificate.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Client {
     pub name: String,
     pub role: Option<Role>,
+    /// The certificate's serial number.
+    pub certificate: String,
+    pub address: String,
+}
+
+/// The body of a request.
+enum Input {
+    Whole(Bytes),
+    /// Too large for memory.
+    Upload(Incoming),
+    Debug(DebugInput),
 }
 
 pub struct Api {
@@ -48,6 +63,9 @@ pub struct Api {
     pub(super) etcd: Agent,
     pub(super) update: Agent,
     pub(super) disks: Agent,
+    pub(super) inspect: Agent,
+    pub(super) debug: Agent,
+    pub(super) audit_log: AuditLog,
 }
 
 impl std::fmt::Debug for Api {
@@ -61,7 +79,23 @@ impl Api {
         let stream_limits = ClientLimits::new(LOG_STREAMS_MAX, LOG_STREAMS_PER_CLIENT_MAX);
         let update = Agent { socket: upgrade::SOCKET.into(), absent: "this machine cannot upgrade itself" };
         let disks = Agent { socket: disk_requests::SOCKET.into(), absent: "the disks agent is not running" };
-        Self { pid1, logs, host: Arc::new(host), stream_limits, etcd: etcd::agent(), update, disks }
+        let inspect =
+            Agent { socket: paths::INSPECT_SOCKET.into(), absent: "the inspect agent is not running" };
+        let absent = "debug containers are off: set debug-until in [system], and run slipway cluster apply";
+        let debug = Agent { socket: paths::DEBUG_SOCKET.into(), absent };
+        let (audit_log, host) = (AuditLog::start(host.path(paths::AUDIT_LOG)), Arc::new(host));
+        Self {
+            pid1,
+            logs,
+            host,
+            stream_limits,
+            etcd: etcd::agent(),
+            update,
+            disks,
+            inspect,
+            debug,
+            audit_log,
+        }
     }
 
     pub async fn answer(&self, request: Request<Incoming>, client: &Client) -> Response<Body> {
@@ -85,15 +119,55 @@ impl Api {
                 return refused(ApiError::new(ErrorCode::NotFound, format!("no such path: {path}")));
             }
         };
-        let needed = verb.route().role;
-        if client.role.is_none_or(|role| !role.suffices_for(needed)) {
+        if client.role.is_none_or(|role| !role.may(verb)) {
             tracing::warn!(client = client.name, path, "request denied");
-            return refused(ApiError::forbidden(client.role, needed));
+            self.audit_log.deny(audit_log::entry(client, path, "")).await;
+            return refused(ApiError::forbidden(client.role, verb.route().role));
         }
-        let query = head.uri.query().unwrap_or_default();
-        match self.reply(verb, service, query, body, client).await {
-            Ok(answer) => answer,
-            Err(error) => refused(error),
+        let input = match Input::read(verb, body).await {
+            Ok(input) => input,
+            Err(error) => return refused(error),
+        };
+        let entry = self.audited(verb, &input).await.map(|details| audit_log::entry(client, path, &details));
+        if let Some(entry) = &entry {
+            self.audit_log.begin(entry).await;
+        }
+        let reply = self.reply(verb, service, head.uri.query().unwrap_or_default(), input, client).await;
+        if let Some(entry) = entry {
+            self.audit_log
+                .end(entry, reply.as_ref().map_or_else(|error| error.0.message.as_str(), |_| "ok"))
+                .await;
+        }
+        reply.unwrap_or_else(refused)
+    }
+
+    /// The details of a request for the audit log. None if the request needs no entry.
+    async fn audited(&self, verb: Verb, input: &Input) -> Option<String> {
+        match (verb, input) {
+            (Verb::Probe | Verb::UpgradeOffer, _) => None,
+            _ if verb.route().method == Method::Get => None,
+            // Clients ask with an empty body whether a machine knows the request.
+            (Verb::TryConfig, Input::Whole(body)) if body.is_empty() => None,
+            // A config has secrets. The signature's comment before them has its serial.
+            (Verb::Configure | Verb::TryConfig, Input::Whole(body)) => {
+                let text = String::from_utf8_lossy(body);
+                let serial = text
+                    .split(" serial ")
+                    .nth(1)
+                    .and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
+                Some(serial.map(|serial| format!("serial {serial}")).unwrap_or_default())
+            }
+            (Verb::UpgradeBoot, _) => {
+                let status =
+                    timeout(verb.answer_within(), self.update.ask::<Upgrade>(&UpgradeRequest::Status)).await;
+                let update = status.ok().and_then(|status| status.ok()?.update);
+                Some(update.map(|update| format!("version {}", update.version)).unwrap_or_default())
+            }
+            (_, Input::Whole(body)) => Some(String::from_utf8_lossy(body).into_owned()),
+            (_, Input::Upload(_)) => Some(String::new()),
+            (_, Input::Debug(DebugInput { request, .. })) => {
+                Some(format!("{}: {}", request.image, request.command.join(" ")))
+            }
         }
     }
 
@@ -102,19 +176,22 @@ impl Api {
         verb: Verb,
         service: &str,
         query: &str,
-        body: Incoming,
+        input: Input,
         client: &Client,
     ) -> Result<Response<Body>, ApiError> {
         let within = verb.answer_within();
         let late = |_| ApiError::new(ErrorCode::Unavailable, format!("no answer in {} s", within.as_secs()));
-        if matches!(verb, Verb::EtcdUpload | Verb::UpgradeOffer | Verb::UpgradeWrite) {
-            tracing::info!(client = client.name, ?verb, "request");
-            let reply = timeout(within, self.upload(verb, body)).await.map_err(late)??;
-            return Ok(answer("application/json", full(reply)));
-        }
-        let most =
-            if matches!(verb, Verb::Configure | Verb::TryConfig) { CONFIG_BYTES_MAX } else { BODY_BYTES_MAX };
-        let body = read_body(body, most).await?;
+        let body = match input {
+            Input::Whole(body) => body,
+            Input::Upload(body) => {
+                tracing::info!(client = client.name, ?verb, "request");
+                let reply = timeout(within, self.upload(verb, body)).await.map_err(late)??;
+                return Ok(answer("application/json", full(reply)));
+            }
+            Input::Debug(input) => {
+                return Ok(answer(LINES, timeout(within, self.debug(input, client)).await.map_err(late)??));
+            }
+        };
         let replying = async {
             Ok(match verb.route().shape {
                 Shape::File => {
@@ -131,7 +208,10 @@ impl Api {
                 Shape::Metrics => {
                     answer("text/plain; version=0.0.4; charset=utf-8", full(self.metrics().await?))
                 }
-                Shape::Lines => answer("application/x-ndjson", self.lines(verb, query, client).await?),
+                Shape::Lines if verb == Verb::Capture => {
+                    answer(LINES, self.capture(from_body(&body)?).await?)
+                }
+                Shape::Lines => answer(LINES, self.lines(verb, query, client).await?),
             })
         };
         timeout(within, replying).await.map_err(late)?
@@ -199,6 +279,17 @@ pub(super) fn from_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError>
 pub(super) fn from_query<T: DeserializeOwned>(query: &str) -> Result<T, ApiError> {
     serde_urlencoded::from_str(query)
         .map_err(|error| ApiError::new(ErrorCode::BadRequest, format!("reading the query: {error}")))
+}
+
+impl Input {
+    async fn read(verb: Verb, body: Incoming) -> Result<Self, ApiError> {
+        Ok(match verb {
+            Verb::EtcdUpload | Verb::UpgradeOffer | Verb::UpgradeWrite => Self::Upload(body),
+            Verb::Debug => Self::Debug(DebugInput::read(body).await?),
+            Verb::Configure | Verb::TryConfig => Self::Whole(read_body(body, CONFIG_BYTES_MAX).await?),
+            _ => Self::Whole(read_body(body, BODY_BYTES_MAX).await?),
+        })
+    }
 }
 
 async fn read_body(body: Incoming, most: usize) -> Result<Bytes, ApiError> {

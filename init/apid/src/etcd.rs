@@ -3,14 +3,12 @@
 use node_api::reply::EtcdSnapshot;
 use node_api::request::EtcdSnapshotRequest;
 use node_common::etcd::{EtcdRequest, SOCKET};
-use tokio::io::AsyncReadExt;
 
 use super::agent::{Agent, reply};
 use super::answer::Body;
 use super::error::ApiError;
+use super::inspect::relay;
 use super::stream::channel;
-
-const CHUNK_BYTES: usize = 64 * 1024;
 
 pub(super) fn agent() -> Agent {
     Agent { socket: SOCKET.into(), absent: "this machine is not an etcd member" }
@@ -21,16 +19,8 @@ pub(super) async fn snapshot(agent: &Agent, request: EtcdSnapshotRequest) -> Res
     let mut stream = agent.send(&EtcdRequest::Snapshot { stored: request.stored }).await?;
     let EtcdSnapshot { bytes, .. } = reply(&mut stream).await?;
     let (sender, body) = channel();
-    tokio::spawn(async move {
-        loop {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-            let read = stream.read_buf(&mut chunk).await;
-            // The client notices an error by the length.
-            if !matches!(read, Ok(1..)) || sender.send(chunk.into()).await.is_err() {
-                return;
-            }
-        }
-    });
+    // The client notices an error by the length.
+    tokio::spawn(relay(stream, sender));
     Ok((bytes, body))
 }
 

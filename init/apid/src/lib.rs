@@ -4,12 +4,14 @@
 
 mod agent;
 pub mod answer;
+mod audit_log;
 mod chain;
 mod client_limits;
 mod config;
 mod error;
 mod etcd;
 pub mod host;
+mod inspect;
 mod logd_client;
 pub mod logs;
 mod metrics;

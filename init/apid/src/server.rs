@@ -93,11 +93,15 @@ async fn serve_requests(stream: TlsStream<TcpStream>, api: Arc<Api>, client: Cli
 /// Name and role from the certificate, which rustls has verified.
 fn client(stream: &TlsStream<TcpStream>) -> Client {
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    let peer = stream.get_ref().0.peer_addr();
+    let address = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
     match certificate.map(|certificate| CertInfo::from_der(certificate)) {
         Some(Ok(info)) => Client {
             role: Role::of_organizations(info.organizations.iter().map(String::as_str)),
             name: info.common_name,
+            certificate: info.serial.replace(':', ""),
+            address,
         },
-        Some(Err(_)) | None => Client { name: String::new(), role: None },
+        Some(Err(_)) | None => Client { address, ..Client::default() },
     }
 }

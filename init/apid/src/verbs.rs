@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use hyper::body::Bytes;
 use jiff::{SignedDuration, Timestamp};
+use node_api::inspect::{AgentRequest, Contents, Probes};
 use node_api::reply::{
-    Accepted, Boot, Certificates, Config, Disks, ErrorCode, Etcd, Explanation, Lease, Mounts, Network,
-    Processes, Service, Services, Status, Upgrade, Version,
+    Accepted, Alarm, AuditLog, Boot, Certificates, Config, Disks, ErrorCode, Etcd, Explanation, Lease,
+    Mounts, Network, Processes, Service, Services, Status, Upgrade, Version,
 };
 use node_api::request::{
     EndRequest, EtcdRemoveRequest, EtcdRestoreRequest, ResetRequest, SignalRequest, WipeRequest,
@@ -15,12 +16,14 @@ use node_api::request::{
 use node_api::verb::Verb;
 
 use super::answer::{Api, Client, blocking, document, from_body, unexpected};
+use super::audit_log;
 use super::chain;
 use super::config;
 use super::error::ApiError;
 use super::host::certificates::ExpiringCert;
 use super::host::disks::describe;
 use super::host::netlink;
+use super::host::observe::Host;
 use super::logs::Counters;
 use super::metrics::{self, Snapshot};
 use super::view;
@@ -106,7 +109,20 @@ impl Api {
             Verb::ResetMachine => self.reset_machine(from_body(body)?, client).await,
             Verb::Reboot => self.shut_down(ShutdownKind::Reboot, body, client).await,
             Verb::Shutdown => self.shut_down(ShutdownKind::PowerOff, body, client).await,
-            Verb::Logs
+            Verb::Sbom => self.read_file(|host| std::fs::read(host.path(paths::SBOM))).await.map(Bytes::from),
+            Verb::AuditLog => {
+                let directory = self.audit_log.directory();
+                document(&AuditLog { entries: self.read_file(move |_| audit_log::read(&directory)).await? })
+            }
+            Verb::Probe => {
+                document(&self.inspect.ask::<Probes>(&AgentRequest::Probe(from_body(body)?)).await?)
+            }
+            Verb::Read => {
+                document(&self.inspect.ask::<Contents>(&AgentRequest::Read(from_body(body)?)).await?)
+            }
+            Verb::Capture
+            | Verb::Debug
+            | Verb::Logs
             | Verb::Events
             | Verb::Dmesg
             | Verb::Metrics
@@ -115,6 +131,14 @@ impl Api {
             | Verb::UpgradeOffer
             | Verb::UpgradeWrite => Err(unexpected()),
         }
+    }
+
+    async fn read_file<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Host) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let failed = |error| ApiError::new(ErrorCode::Internal, format!("reading the file: {error}"));
+        self.read_host(read).await?.map_err(failed)
     }
 
     async fn views(&self) -> Result<Vec<ServiceView>, ApiError> {
@@ -285,6 +309,7 @@ impl Api {
         // After the config: a config is on trial before it is active.
         let trial = self.read_host(|host| host.text(paths::CONFIG_TRIAL)).await?;
         let time_servers = self.read_host(|host| host.text(paths::TIME_SERVERS)).await?;
+        let debugged = self.read_host(|host| host.text(paths::DEBUG_USED)).await?;
         let wanted: Vec<&ServiceView> = views.iter().filter(|view| view.wanted).collect();
         let good = |view: &&&ServiceView| view::state(view.state).is_good();
         let waiting_for = wanted.iter().filter(|view| !good(view)).map(|view| view.name.clone()).collect();
@@ -303,6 +328,7 @@ impl Api {
                 .into_iter()
                 .chain(self.certificates().await?.iter().filter_map(|found| found.alarm(Timestamp::now())))
                 .chain(view::clock_alarm(node_sys::clock::is_synchronised(), &time_servers))
+                .chain((!debugged.is_empty()).then(|| Alarm { service: "debug".to_owned(), text: debugged }))
                 .collect(),
             degraded_by: view::degraded_by(&views),
             memory: self.read_host(|host| host.memory()).await?,

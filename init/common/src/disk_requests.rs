@@ -5,8 +5,6 @@
 use serde::{Deserialize, Serialize};
 
 pub const SOCKET: &str = "/run/slipway/disks/socket";
-/// Longest request.
-pub const LINE_MAX: u64 = 4096;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -72,3 +72,11 @@ pub const CONFIG_TRIAL_SOCKET: &str = "/run/slipway/config/trial-socket";
 
 /// A file for each sysctl of the machine config, with its earlier value. PID 1 leaves these sysctls alone.
 pub const OWN_SYSCTLS: &str = "/run/slipway/sysctls";
+/// The image's software bill of materials.
+pub const SBOM: &str = "/usr/share/slipway/sbom.spdx.json";
+/// The node API's audit log.
+pub const AUDIT_LOG: &str = "/state/audit-log";
+pub const INSPECT_SOCKET: &str = "/run/slipway/inspect/socket";
+pub const DEBUG_SOCKET: &str = "/run/slipway/debug/socket";
+/// Describes the last debug container of this boot.
+pub const DEBUG_USED: &str = "/run/slipway/debug/used";

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use jiff::civil::Date;
 use serde::{Deserialize, Serialize};
 
 use crate::is_default;
@@ -33,6 +34,10 @@ pub struct System {
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["qemu"]))]
     pub guest_agents: BTreeSet<GuestAgent>,
+    /// The last day, in UTC, on which administrators may run [`slipway debug`](troubleshooting.md#a-shell-on-a-machine).
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>", example = &"2027-01-31"))]
+    pub debug_until: Option<Date>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

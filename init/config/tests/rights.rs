@@ -35,6 +35,7 @@ fn names(units: &[Unit], is: impl Fn(&Unit) -> bool) -> Vec<&str> {
 fn services_that_run_as_root_are_listed_with_a_reason() {
     let root = [
         "containerd",
+        "debug",
         "disks",
         "image-seed",
         "install",
@@ -63,10 +64,10 @@ fn every_service_has_its_own_user() {
 }
 
 #[test]
-fn only_containerd_and_the_kubelet_run_without_a_sandbox() {
+fn only_services_that_run_containers_run_without_a_sandbox() {
     let table = table();
     let units = &table.units;
-    assert_eq!(names(units, |unit| unit.sandbox.privileged), ["containerd", "kubelet"]);
+    assert_eq!(names(units, |unit| unit.sandbox.privileged), ["containerd", "debug", "kubelet"]);
     let sandboxed = |unit: &Unit| !unit.sandbox.privileged;
     assert_eq!(names(units, |unit| sandboxed(unit) && !unit.sandbox.private_tmp), ["disks", "storage"]);
     let calls = |calls| move |unit: &Unit| unit.sandbox.system_calls.contains(&calls);

@@ -4,13 +4,16 @@
 
 pub mod block;
 pub mod clock;
+pub mod container;
 pub mod dm;
 pub mod ethtool;
 pub mod event;
 pub mod host;
+pub mod icmp;
 pub mod loop_device;
 pub mod module;
 pub mod mount;
+pub mod no_links;
 pub mod notify;
 pub mod packet;
 pub mod power;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::run::{FEATURES, cargo, command, loud, root};
+use crate::run::{cargo, command, loud, root};
 use crate::stages::Stages;
 use crate::{host_tools, tidy};
 
@@ -17,7 +17,7 @@ pub fn lints(stages: &mut Stages) -> Result<()> {
         loud(&mut command(&host_tools::cargo_deny()?.to_string_lossy(), checks))
     })?;
     stages.run("clippy", || {
-        let clippy = ["clippy", "--quiet", "--workspace", "--all-targets", "--features", FEATURES];
+        let clippy = ["clippy", "--quiet", "--workspace", "--all-targets"];
         loud(cargo(&clippy).args(["--", "--deny", "warnings"]))
     })
 }

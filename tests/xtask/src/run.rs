@@ -8,9 +8,6 @@ use std::sync::OnceLock;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-/// `slipway lock` is not in a plain build.
-pub const FEATURES: &str = "slipway/lock";
-
 pub fn root() -> PathBuf {
     let mut root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     root.pop();
@@ -36,7 +33,7 @@ pub fn cargo(args: &[&str]) -> Command {
 
 /// Always the same packages and features: cargo compiles shared dependencies again for any other selection.
 fn cargo_test(args: &[&str]) -> Command {
-    cargo(&[&["test", "--workspace", "--features", FEATURES], args].concat())
+    cargo(&[&["test", "--workspace"], args].concat())
 }
 
 static SLIPWAY_IS_BUILT: OnceLock<()> = OnceLock::new();

@@ -13,9 +13,11 @@ use std::path::{Path, PathBuf};
 use ::node_api::Role;
 use anyhow::{Context as _, Result, anyhow, bail};
 use fleet::changes::{Cluster, Signer, Surroundings};
+use fleet::cluster::admin::{self, User};
 use fleet::cluster::create::{certificate_path, create, write_client};
 use fleet::cluster::description::PlannedMachine;
 use fleet::cluster::node_api::{self, NodeApi};
+use fleet::cluster::private_file::{self, Readers};
 use fleet::cluster::{Plan, directory, files, git};
 use jiff::Timestamp;
 use machine_config::MachineName;
@@ -87,7 +89,7 @@ struct Client {
     /// Directory of the cluster
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: PathBuf,
-    /// Permissions of the client
+    /// Permissions of the client: reader, upgrader, operator or admin
     #[arg(long)]
     role: Role,
     /// Lifetime of the certificate. Default: as the administrator's
@@ -220,6 +222,15 @@ fn client(args: &Client, context: &Context) -> Result<()> {
     }
     let days = args.days.unwrap_or(plan.lifetimes.admin_days);
     let issued = NodeApi::load(&secrets)?.client(name.as_str(), args.role, days, Timestamp::now())?;
+    if args.role == Role::Upgrader {
+        let kubeconfig =
+            admin::kubeconfig(&plan, &secrets, &User::upgrader(name.as_str()), days, Timestamp::now())?;
+        private_file::write(
+            &node_api::kubeconfig_path(directory, name.as_str()),
+            kubeconfig.as_bytes(),
+            Readers::Owner,
+        )?;
+    }
     write_client(directory, &plan, &secrets, name.as_str(), &issued)?;
     if context.json {
         let client = json!({ "directory": files, "identity": name, "role": args.role, "days": days });

@@ -84,6 +84,10 @@ pub struct HardwareArgs {
 pub type Start = (Boot, Vec<Disk>);
 
 impl HardwareArgs {
+    pub fn from_disks() -> Self {
+        Self { boot: Some(Medium::Disk), ..Self::default() }
+    }
+
     /// The kind of driver that the options need, unless `named` is another.
     pub fn driver(&self, named: Option<driver::Kind>) -> Result<Option<driver::Kind>> {
         let needs_qemu = !matches!(self.boot, None | Some(Medium::Disk))

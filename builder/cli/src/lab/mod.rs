@@ -19,6 +19,7 @@ mod network_boot;
 mod qemu;
 mod record;
 mod refresh;
+mod rehearsal;
 pub mod running;
 mod secure_boot;
 mod setup;
@@ -39,6 +40,7 @@ use lab::{HostService, LabName, Labs, Protocol};
 
 use crate::Context;
 
+pub use rehearsal::Rehearsal;
 pub use throwaway::{Throwaway, ThrowawayArgs};
 
 /// A cluster on this host.

@@ -46,18 +46,26 @@ impl Throwaway {
             plan.machines.iter().map(|it| (it.name.to_string(), setup::usual_mib(it) + self.more_mib));
         let (images, key, memory) = (images.clone(), key.clone(), memory.collect());
         let args = up::Args { images, driver: *driver, key, memory, ..up::Args::default() };
-        let mut lab = up::boot(&args, &self.description, Some(self.keys), context)?;
-        let outcome = running::site(&lab.record.cluster).and_then(|site| {
-            // Otherwise `work` would dial the addresses of the description.
-            ensure!(site != Site::Real, "lab {} has disappeared", lab.name);
-            work(&lab.record.cluster, &site)
-        });
-        // The logs of a failed lab are kept.
-        lab.record.failure = outcome.as_ref().err().map(|error| format!("{error:#}"));
-        lab.record.write(&lab.dir)?;
-        drop(lab.guard);
-        lab.labs.down(&lab.name).with_context(|| format!("stopping lab {}", lab.name))?;
-        down::discard(&lab.labs, &lab.name, context)?;
-        outcome
+        with_lab(up::boot(&args, &self.description, Some(self.keys), context)?, context, work)
     }
+}
+
+/// Removes the lab after `work`, unless that has failed.
+pub(super) fn with_lab<T>(
+    mut lab: up::Booted,
+    context: &Context,
+    work: impl FnOnce(&Path, &Site) -> Result<T>,
+) -> Result<T> {
+    let outcome = running::site(&lab.record.cluster).and_then(|site| {
+        // Otherwise `work` would dial the addresses of the description.
+        ensure!(site != Site::Real, "lab {} has disappeared", lab.name);
+        work(&lab.record.cluster, &site)
+    });
+    // The logs of a failed lab are kept.
+    lab.record.failure = outcome.as_ref().err().map(|error| format!("{error:#}"));
+    lab.record.write(&lab.dir)?;
+    drop(lab.guard);
+    lab.labs.down(&lab.name).with_context(|| format!("stopping lab {}", lab.name))?;
+    down::discard(&lab.labs, &lab.name, context)?;
+    outcome
 }

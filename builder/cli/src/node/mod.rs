@@ -1,11 +1,15 @@
 //! The verbs that operate machines through their node API. A machine that does not answer makes the command fail, after
 //! the others' answers were printed.
 
+mod audit;
+mod audit_log;
 mod boot_times;
+mod capture;
 mod certs;
 mod conditions;
 mod confirm;
 mod dashboard;
+mod debug;
 mod disk;
 mod disks;
 mod dmesg;
@@ -19,7 +23,9 @@ mod network;
 mod power;
 pub(super) mod preview;
 mod print;
+mod probe;
 mod processes;
+mod read;
 mod reset;
 mod running;
 mod services;
@@ -27,10 +33,12 @@ mod show;
 mod status;
 mod stream;
 mod style;
+mod support;
 mod table;
 mod target_args;
 mod upgrade;
 mod upgrade_all;
+mod upgrade_build;
 mod version;
 
 use anyhow::{Context as _, Result};
@@ -93,6 +101,20 @@ pub enum Verb {
     Certs(certs::Args),
     /// Show how long the last boot and each service's start took.
     BootTimes(boot_times::Args),
+    /// List the known vulnerabilities of machines or images.
+    Audit(audit::Args),
+    /// Show who has changed what.
+    AuditLog(audit_log::Args),
+    /// Write an archive for a bug report, without secrets.
+    Support(support::Args),
+    /// Check the network from machines, or between all of them.
+    Probe(probe::Args),
+    /// Capture the packets of a NIC or a pod, for Wireshark.
+    Capture(capture::Args),
+    /// Print a file or list a directory of machines.
+    Read(read::Args),
+    /// Run an image on a machine with all privileges, if its config allows that.
+    Debug(debug::Args),
     /// Show, back up, restore and maintain etcd.
     Etcd(etcd::Args),
     /// Reboot machines. With --all, one after another, so that the cluster keeps working.
@@ -125,6 +147,13 @@ pub fn run(verb: Verb, context: &Context) -> Result<()> {
         Verb::Network(args) => network::run(&args, context),
         Verb::Certs(args) => certs::run(&args, context),
         Verb::BootTimes(args) => boot_times::run(&args, context),
+        Verb::Audit(args) => audit::run(&args, context),
+        Verb::AuditLog(args) => audit_log::run(&args, context),
+        Verb::Support(args) => support::run(&args, context),
+        Verb::Probe(args) => probe::run(&args, context),
+        Verb::Capture(args) => capture::run(&args, context),
+        Verb::Read(args) => read::run(&args, context),
+        Verb::Debug(args) => debug::run(&args, context),
         Verb::Etcd(args) => etcd::run(&args, context),
         Verb::Reboot(args) => power::run_reboot(&args, context),
         Verb::Shutdown(args) => power::run(&args, node_api::Verb::Shutdown, context),
@@ -202,6 +231,7 @@ mod tests {
                         | node_api::Verb::WipeDisk
                         | node_api::Verb::ResetMachine
                 )
+                && !route.path.starts_with("/v1/inspect/")
                 && !route.path.starts_with("/v1/etcd/")
                 && !route.path.starts_with("/v1/upgrade/")
         };

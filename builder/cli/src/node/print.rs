@@ -13,8 +13,12 @@ pub(super) fn line(text: impl Display) -> Result<()> {
 
 /// Prints complete lines.
 pub(super) fn all(text: &str) -> Result<()> {
+    bytes(text.as_bytes())
+}
+
+pub(super) fn bytes(bytes: &[u8]) -> Result<()> {
     let mut out = io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match out.write_all(bytes).and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => {
             crate::sys::end_of_broken_pipe().and(Err(error)).context("printing")
         }

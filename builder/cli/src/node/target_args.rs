@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fleet::kubernetes::Kubernetes;
-use fleet::node::{Site, Target};
+use fleet::node::{Machine, Site, Target};
 use fleet::rollout::Fleet;
 use lab::LabName;
 
@@ -107,6 +107,13 @@ impl TargetArgs {
         self.load_machines(&self.names())
     }
 
+    /// The only selected machine.
+    pub(super) fn load_one(&self) -> Result<(Target, Machine)> {
+        let target = self.load()?;
+        let [machine] = &target.machines[..] else { bail!("name one machine with --node") };
+        Ok((target.clone(), machine.clone()))
+    }
+
     /// Like [`Self::load`], for the whole cluster.
     pub(super) fn load_all(&self) -> Result<Target> {
         self.load_machines(&[])
@@ -126,11 +133,16 @@ impl TargetArgs {
     /// Like [`Self::kubernetes`]. Users without a kubeconfig have access to the node API only.
     pub(super) fn find_kubernetes(&self) -> Result<Option<Kubernetes>> {
         let (cluster, site) = self.find_cluster()?;
-        Kubernetes::find(&cluster, &site)
+        Kubernetes::find_for(&cluster, self.identity.as_deref(), &site)
     }
 
     pub(super) fn directory(&self) -> Result<PathBuf> {
         Ok(self.find_cluster()?.0)
+    }
+
+    /// The directory of `--cluster`.
+    pub(super) fn named_directory(&self) -> Option<PathBuf> {
+        self.cluster.clone()
     }
 
     /// The whole cluster, for changes of its machines.

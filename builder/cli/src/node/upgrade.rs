@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, ensure};
 use fleet::node::{ApiRequest, Machine};
 use fleet::rollout::upgrade::{self, MachineUpgrade};
+use fleet::rollout::window::Window;
 use fleet::rollout::{Fleet, Guard};
 use images::bundle::Bundle;
 use node_api::Verb;
@@ -16,25 +17,32 @@ use super::show::{self, bytes};
 use super::style::Severity;
 use super::table::Cell;
 use super::target_args::ChangeArgs;
+use super::upgrade_build::BuildArgs;
 use super::{print, runtime, upgrade_all};
 use crate::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Updates, made by `slipway build ROLE --artifact update`: one per role
-    #[arg(value_name = "BUNDLE", required_unless_present = "status")]
+    #[arg(value_name = "BUNDLE", required_unless_present_any = ["status", "build"])]
     bundles: Vec<PathBuf>,
     /// Only check whether the machines accept the update. With --all, print their order
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Upgrade this number of workers at a time, with --all
     #[arg(long, value_name = "N", default_value_t = 1, requires = "all")]
-    parallel: usize,
+    pub(super) parallel: usize,
+    /// Upgrade unattended, and begin machines only in this window, such as 'Sat 02:00-05:00 UTC'. Refuses an unhealthy
+    /// cluster, new minor versions and versions that have failed
+    #[arg(long, requires = "all", conflicts_with = "status")]
+    pub(super) window: Option<Window>,
     /// Show the version of each machine, and how its last upgrade ended
     #[arg(long, conflicts_with_all = ["bundles", "dry_run"])]
     status: bool,
     #[command(flatten)]
     force: ForceArg,
+    #[command(flatten)]
+    pub(super) building: BuildArgs,
     #[command(flatten)]
     target: ChangeArgs,
 }
@@ -53,9 +61,12 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     }
     let bundles = args.bundles.iter().map(|path| Bundle::open(path)).collect::<Result<Vec<_>>>()?;
     if args.target.is_all() {
-        return upgrade_all::run(bundles, args.parallel, args.dry_run, args.target.target()?, context);
+        return upgrade_all::run(bundles, args, args.target.target()?, context);
     }
     let selected = args.target.target()?;
+    // clap does not enforce `requires` beside an option that conflicts with the required one.
+    let needs_all = args.window.is_some() || args.building.build || args.building.rehearse;
+    ensure!(!needs_all, "--window, --build and --rehearse are for the whole cluster: use --all");
     let mut fleet = selected.fleet(context)?;
     for name in selected.names() {
         let machine = fleet.target.find(&name)?.clone();

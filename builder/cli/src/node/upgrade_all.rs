@@ -1,48 +1,73 @@
 //! `slipway upgrade --all`: upgrades a cluster, one machine after another.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use fleet::rollout::Report;
 use fleet::rollout::updates::Updates;
 use fleet::rollout::upgrade::Upgraded;
 use images::bundle::Bundle;
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::show::duration;
 use super::style::Style;
 use super::table::Table;
 use super::target_args::TargetArgs;
+use super::upgrade::Args;
 use super::{preview, print, runtime};
 use crate::Context;
 
-pub(super) fn run(
-    bundles: Vec<Bundle>,
-    parallel: usize,
-    dry_run: bool,
-    args: &TargetArgs,
-    context: &Context,
-) -> Result<()> {
-    let (mut fleet, updates) = (args.fleet(context)?, Updates::new(bundles)?);
+pub(super) fn run(bundles: Vec<Bundle>, args: &Args, target: &TargetArgs, context: &Context) -> Result<()> {
+    // Before the window, so that wrong credentials show in the first run.
+    let mut fleet = target.fleet(context)?;
+    let mut until = None;
+    if let Some(window) = args.window.as_ref().filter(|_| !args.dry_run) {
+        let now = Timestamp::now();
+        let (start, end) = window.around(now).context("finding the next window")?;
+        if now < start {
+            return match context.json {
+                true => print::line(json!({ "upgraded": [], "next-window": start })),
+                false => print::line(format_args!("the window is closed, and opens at {start}")),
+            };
+        }
+        until = Some(end);
+    }
     let runtime = runtime()?;
     runtime.block_on(fleet.check_api());
     ensure!(
         fleet.api.is_some(),
         "an upgrade of all machines needs the Kubernetes API: repair it first, or upgrade single machines with --node"
     );
-    if dry_run {
-        return preview::print(&runtime.block_on(updates.preview(&fleet, parallel))?, context);
+    let (building, cluster) = (&args.building, target.directory()?);
+    let updates =
+        Updates::new(if building.build { building.build(&cluster, &fleet, context)? } else { bundles })?;
+    if building.rehearse {
+        building.rehearse(&cluster, &fleet, &updates, context)?;
+    }
+    if args.dry_run {
+        if args.window.is_some() {
+            runtime.block_on(updates.check_unattended(&fleet))?;
+        }
+        return preview::print(&runtime.block_on(updates.preview(&fleet, args.parallel))?, context);
     }
     let mut done = Report::default();
-    let outcome = runtime.block_on(updates.roll_out(&fleet, parallel, &mut done));
+    let outcome = runtime.block_on(updates.roll_out(&fleet, args.parallel, until, &mut done));
     let done: Vec<Upgraded> = done.done.into_iter().map(|(_, upgraded)| upgraded).collect();
-    report(&done, context)?;
-    outcome
+    let waiting = outcome.as_deref().unwrap_or_default();
+    report(&done, waiting, context)?;
+    if !waiting.is_empty() && !context.json {
+        print::line(format_args!(
+            "the window has ended; the next run continues with {}",
+            waiting.join(", ")
+        ))?;
+    }
+    outcome.map(drop)
 }
 
-fn report(done: &[Upgraded], context: &Context) -> Result<()> {
+fn report(done: &[Upgraded], waiting: &[String], context: &Context) -> Result<()> {
     if context.json {
         let machine = |Upgraded { machine, from, to, took }: &Upgraded| json!({ "machine": machine, "from": from, "to": to, "seconds": took.as_secs_f64() });
         let machines: Vec<Value> = done.iter().map(machine).collect();
-        return print::line(json!({ "upgraded": machines }));
+        return print::line(json!({ "upgraded": machines, "waiting": waiting }));
     }
     if done.is_empty() {
         return Ok(());

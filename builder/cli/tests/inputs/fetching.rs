@@ -193,3 +193,21 @@ fn json_progress_ends_with_a_result() {
     assert_eq!((last["event"].as_str(), last["fetched"].as_u64()), (Some("result"), Some(1)));
     assert!(objects.iter().any(|object| object["event"] == "finished" && object["name"] == "gcc"));
 }
+
+#[test]
+fn feeds_get_their_date_only_when_all_have_arrived() {
+    use images::audit::feeds::{ALL, DATE_FILE, Feed, download};
+
+    let fixture = Fixture::empty();
+    let urls = ALL.map(|feed| format!("{}/{}", fixture.mirror.url(), feed.file));
+    let feeds: Vec<Feed<'_>> = ALL.iter().zip(&urls).map(|(feed, url)| Feed { url, ..*feed }).collect();
+    let directory = fixture.path("feeds");
+    let download = || download(&feeds, &directory, &fixture.store(), &progress::Progress::silent());
+    ALL[..2].iter().for_each(|feed| fixture.mirror.put(feed.file, b"feed"));
+    assert!(format!("{:#}", download().unwrap_err()).contains("404"));
+    assert!(!directory.join(DATE_FILE).exists());
+    fixture.mirror.put(ALL[2].file, b"feed");
+    download().unwrap();
+    assert_eq!(std::fs::read(directory.join(ALL[2].file)).unwrap(), b"feed");
+    assert!(directory.join(DATE_FILE).exists());
+}

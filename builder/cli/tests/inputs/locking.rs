@@ -168,6 +168,41 @@ fn security_updates_are_locked_and_fetched_from_the_security_archive() {
 }
 
 #[test]
+fn a_clusters_lock_renews_what_it_can_and_belongs_to_one_version_of_slipway() {
+    let archive = Archive::signed();
+    let fixture = &archive.fixture;
+    for (name, package) in [("one", "libc6"), ("two", "clang")] {
+        let profile = format!("description = 'd'\nlicense = 'MIT'\n[deb]\npackages = ['{package}']\n");
+        fixture.write(&format!("profiles/components/{name}/component.toml"), &profile);
+    }
+    let role = "description = 'd'\nparts = ['lb', 'etcd', 'control-plane', 'worker']\ncomponents = ['one', 'two']\nbudget-mib = 1\n";
+    fixture.write("profiles/roles/single.toml", role);
+    fixture.write("mine/cluster.toml", "name = 'a'\n[network]\nmachines = '10.0.0.0/24'\n[[machine]]\nname = 's1'\nrole = 'single'\naddress = '10.0.0.2'\n");
+    succeeded(fixture.run(&["lock"]));
+    let newer =
+        compressed(&PACKAGES.replace("2.41-12", "2.41-13").replace("Package: clang", "Package: gone"));
+    archive.publish(&release("trixie", &newer, ""), &newer);
+    let renew = |more: &[&str]| fixture.run(&[&["lock", "--cluster", "repository/mine"], more].concat());
+    let printed = |more: &[&str]| String::from_utf8(renew(more).stdout).unwrap();
+    assert!(refused(renew(&["--keep", "kernal"])).contains("one, two"));
+    assert!(printed(&["--keep", "one"]).contains("0 changed, 2 not renewed"));
+    let text = printed(&[]);
+    assert!(text.contains("libc6: 2.41-12 -> 2.41-13"), "{text}");
+    assert!(text.contains("two keeps its version: there is no package clang"), "{text}");
+    let libc = |file: &str| {
+        let lock = Lock::load(&fixture.root().join("mine").join(file)).unwrap();
+        assert!(lock.suites.values().all(|suite| !suite.earlier.is_empty()));
+        Vec::from_iter(lock.packages().iter().filter(|it| it.name == "libc6").map(|it| it.version.clone()))
+    };
+    assert_eq!(libc("slipway.lock"), ["2.41-12", "2.41-13"], "the tool set keeps its own");
+    assert_eq!(libc("slipway.lock.old"), ["2.41-12"]);
+    let shipped = std::fs::read_to_string(fixture.lock_path()).unwrap();
+    std::fs::write(fixture.lock_path(), shipped.replace("size = 5", "size = 9")).unwrap();
+    let text = refused(fixture.run(&["fetch", "--cluster", "repository/mine"]));
+    assert!(text.contains("another version of slipway"), "{text}");
+}
+
+#[test]
 fn a_release_older_than_the_lock_is_refused() {
     let archive = Archive::signed();
     succeeded(archive.fixture.run(&["lock"]));

@@ -7,7 +7,6 @@ mod certificates;
 mod fetching;
 mod fixture;
 mod host;
-#[cfg(feature = "lock")]
 mod locking;
 mod mirror;
 mod offline;

@@ -29,6 +29,11 @@ impl User {
     pub fn admin() -> Self {
         Self { name: "slipway-admin".to_owned(), group: Some(ADMIN_GROUP.to_owned()) }
     }
+
+    /// Control planes let this group drain Nodes and take the lock of rollouts.
+    pub fn upgrader(name: &str) -> Self {
+        Self { name: format!("slipway:upgrader:{name}"), group: Some("slipway:upgraders".to_owned()) }
+    }
 }
 
 /// Makes a kubeconfig in JSON, which is valid YAML.

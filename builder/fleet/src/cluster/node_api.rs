@@ -1,6 +1,7 @@
 //! Certificates of the node API, and the files that its clients need.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use machine_config::link::Traffic;
@@ -20,6 +21,11 @@ pub const CA_FILE: &str = "ca.crt";
 pub const MACHINES_FILE: &str = "machines.toml";
 /// The identity that `slipway cluster new` creates.
 pub const ADMIN: &str = "admin";
+
+/// The kubeconfig of an identity, if it has one of its own.
+pub fn kubeconfig_path(cluster: &Path, identity: &str) -> PathBuf {
+    cluster.join(DIRECTORY).join(format!("{identity}.kubeconfig"))
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum NodeApiError {

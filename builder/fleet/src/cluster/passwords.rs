@@ -35,7 +35,11 @@ pub fn fill(plan: &mut Plan, stored: &Passwords) -> Result<Passwords> {
 
 /// Replaces all passwords by placeholders.
 pub fn hide(plan: &mut Plan) {
-    slots(plan).for_each(|(_, password)| *password = Secret::new(PLACEHOLDER.to_owned()));
+    replace(plan, PLACEHOLDER);
+}
+
+pub fn replace(plan: &mut Plan, by: &str) {
+    slots(plan).for_each(|(_, password)| *password = Secret::new(by.to_owned()));
 }
 
 /// The uses of the passwords that stand in the description.

@@ -27,6 +27,7 @@ use tokio_rustls::TlsConnector;
 
 use self::objects::{List, Node, Object};
 use crate::cluster::admin::KUBECONFIG;
+use crate::cluster::node_api;
 use crate::node::site::OutsideLab;
 use crate::node::{Lines, Site, target};
 
@@ -86,6 +87,17 @@ impl Kubernetes {
         Ok(if path.exists() { Self::from_file(&path)?.at(site).ok() } else { None })
     }
 
+    /// Like [`Self::find`], but prefers the kubeconfig of the node API's `identity`, which upgraders have.
+    pub fn find_for(cluster: &Path, identity: Option<&str>, site: &Site) -> Result<Option<Self>> {
+        let only = || target::only_identity(&cluster.join(node_api::DIRECTORY)).ok();
+        let own =
+            identity.map(str::to_owned).or_else(only).map(|name| node_api::kubeconfig_path(cluster, &name));
+        match own.filter(|path| path.exists()) {
+            Some(path) => Ok(Self::from_file(&path)?.at(site).ok()),
+            None => Self::find(cluster, site),
+        }
+    }
+
     fn from_file(path: &Path) -> Result<Self> {
         let reading = || format!("reading {} (slipway cluster renew writes a new one)", path.display());
         Self::parse(&std::fs::read_to_string(path).with_context(reading)?).with_context(reading)
@@ -140,6 +152,20 @@ impl Kubernetes {
             (count, page) = (count + list.items.len(), list.metadata.next_page);
             if page.is_empty() {
                 return Ok(count);
+            }
+        }
+    }
+
+    /// The objects of a collection, page by page. An error is final. `query` is empty, or ends with `&`.
+    pub async fn for_each(&self, collection: &str, query: &str, mut each: impl FnMut(Value)) -> Result<()> {
+        let mut page = String::new();
+        loop {
+            let list: List<Value> =
+                self.read_once(&format!("{collection}?{query}limit=100&continue={page}")).await?;
+            list.items.into_iter().for_each(&mut each);
+            page = list.metadata.next_page;
+            if page.is_empty() {
+                return Ok(());
             }
         }
     }

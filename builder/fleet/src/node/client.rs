@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::HOST;
@@ -20,6 +20,7 @@ use progress::{Outcome, Task};
 use rustls::pki_types::ServerName;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::net::TcpStream;
+use tokio::sync::mpsc::{self, Sender};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -165,6 +166,25 @@ impl Connection {
             Ok(body) => Ok(Lines::new(body?, LINE_BYTES_MAX)),
             Err(_) => bail!("no answer in time"),
         }
+    }
+
+    /// Requests a stream while it sends one. The body begins with `first_line`, and continues with what the returned sender
+    /// gets: a refusal thus arrives before the machine has to read more.
+    pub async fn converse(
+        &mut self,
+        verb: Verb,
+        first_line: &impl serde::Serialize,
+    ) -> Result<(Sender<Vec<u8>>, Lines)> {
+        let (sender, receiver) = mpsc::channel(2);
+        sender.try_send(format!("{}\n", serde_json::to_string(first_line)?).into_bytes())?;
+        let frames = futures_util::stream::unfold(receiver, async |mut receiver| {
+            Some((Ok(Frame::data(Bytes::from(receiver.recv().await?))), receiver))
+        });
+        let request = ApiRequest::new(verb);
+        let answer = self.send(&request, StreamBody::new(frames).boxed_unsync());
+        let body =
+            timeout(verb.answer_within() + NETWORK_DELAY, answer).await.context("no answer in time")??;
+        Ok((sender, Lines::new(body, LINE_BYTES_MAX)))
     }
 
     async fn send(&mut self, request: &ApiRequest, body: RequestBody) -> Result<Incoming> {

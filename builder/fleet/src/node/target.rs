@@ -114,7 +114,7 @@ fn select(inventory: &Inventory, names: &[String], site: &Site) -> Result<Vec<Ma
 }
 
 /// `admin`, or the only identity.
-fn only_identity(directory: &Path) -> Result<String> {
+pub(crate) fn only_identity(directory: &Path) -> Result<String> {
     let entries = std::fs::read_dir(directory).with_context(|| format!("reading {}", directory.display()))?;
     let names: Vec<String> = entries
         .filter_map(|entry| Some(entry.ok()?.file_name().to_str()?.strip_suffix(".key")?.to_owned()))

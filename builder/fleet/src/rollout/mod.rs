@@ -16,8 +16,10 @@ pub mod reboot;
 mod simulation;
 mod skew;
 pub mod systems;
+mod unattended;
 pub mod updates;
 pub mod upgrade;
+pub mod window;
 
 pub use engine::{Failure, Report};
 pub use fleet::{Fleet, Guard, Preview};

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
 use images::bundle::Bundle;
+use jiff::Timestamp;
 
 use super::engine::{Failure, Report};
 use super::fleet::{Fleet, Preview};
 use super::machine::System;
 use super::plan::Goal;
 use super::systems::{self, Systems};
+use super::unattended;
 use super::upgrade::{MachineUpgrade, Upgraded};
 
 #[derive(Debug)]
@@ -57,26 +59,49 @@ impl Updates {
     }
 
     /// Upgrades all machines, workers in groups of `parallel`.
+    ///
+    /// With `until`, the upgrade is unattended: risky ones are refused, and no machine begins after that time. Returns the machines
+    /// that have to wait for the next window.
     pub async fn roll_out(
         &self,
         fleet: &Fleet,
         parallel: usize,
+        until: Option<Timestamp>,
         report: &mut Report<Upgraded>,
-    ) -> Result<()> {
-        // A machine takes one offer at a time, so these would disturb another operator's upgrade.
-        let offers = async { self.preview(fleet, parallel).await.map(drop) };
+    ) -> Result<Vec<String>> {
+        let first = async {
+            if until.is_some() {
+                self.check_unattended(fleet).await?;
+            }
+            // A machine takes one offer at a time, so these would disturb another operator's upgrade.
+            self.preview(fleet, parallel).await.map(drop)
+        };
         let upgrade = async |machine: &_| {
             let machine: &crate::node::Machine = machine;
+            if until.is_some_and(|until| Timestamp::now() >= until) {
+                return Err(Failure::Stop(WindowEnded.into()));
+            }
             let bundle = self.bundles.get(&machine.role).context("finding its update")?;
             let outcome = MachineUpgrade { fleet, machine, bundle }.run().await;
             outcome.with_context(|| format!("upgrading {}", machine.name)).map_err(Failure::Stop)
         };
-        fleet.roll_out_after(offers, &Goal::Systems(self.systems.clone(), parallel), upgrade, report).await?;
+        fleet.roll_out_after(first, &Goal::Systems(self.systems.clone(), parallel), upgrade, report).await?;
+        report.failed.retain(|(_, error)| !error.is::<WindowEnded>());
         let state = || systems::state(&report.machines, &self.systems);
         let failures: Vec<String> = report.failed.iter().map(|(_, error)| format!("{error:#}")).collect();
         ensure!(failures.is_empty(), "{}\n{}", failures.join("\n"), state());
         let left_out = systems::left_out(&report.machines, &self.systems);
         ensure!(left_out.is_empty(), "some machines were left out:\n  {}", left_out.join("\n  "));
-        Ok(())
+        let waiting = report.machines.iter().filter(|machine| systems::is_pending(machine, &self.systems));
+        Ok(waiting.map(|machine| machine.name.clone()).collect())
+    }
+
+    /// Fails if the upgrade needs an operator.
+    pub async fn check_unattended(&self, fleet: &Fleet) -> Result<()> {
+        unattended::check(fleet, &self.systems).await
     }
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("the window has ended")]
+struct WindowEnded;

@@ -42,6 +42,8 @@ pub(super) struct ImageInfo<'a> {
     pub(super) trusted: &'a [TrustedKey],
     pub(super) addons: &'a Addons,
     pub(super) built: jiff::Timestamp,
+    /// Of the names and versions in the SBOM.
+    pub(super) packages: Digest,
 }
 
 /// `/usr/share/slipway/image.toml`.
@@ -53,7 +55,7 @@ struct ImageFile<'a> {
     built: String,
 }
 
-const HOME: &str = "/usr/share/slipway";
+pub(super) const HOME: &str = "/usr/share/slipway";
 
 const NOBODY: u32 = 65534;
 
@@ -86,7 +88,7 @@ pub(super) fn part(info: &ImageInfo, rest: &Manifest) -> Result<(Part, String)> 
     let (passwd, group) = users(info.services);
     add("/etc/passwd", passwd)?;
     add("/etc/group", group)?;
-    let version = version(rest, &part.manifest);
+    let version = version(rest, &part.manifest, &info.packages);
     let role = info.role.name.as_str();
     let built = info.built.to_string();
     let image = toml::to_string(&ImageFile { role, version: &version, built })?;
@@ -101,8 +103,9 @@ pub(super) fn part(info: &ImageInfo, rest: &Manifest) -> Result<(Part, String)> 
     Ok((part, version))
 }
 
-fn version(rest: &Manifest, generated: &Manifest) -> String {
-    let content = Digest::salted(rest.digest().as_bytes(), generated.digest().as_bytes()).to_string();
+fn version(rest: &Manifest, generated: &Manifest, packages: &Digest) -> String {
+    let files = Digest::salted(rest.digest().as_bytes(), generated.digest().as_bytes());
+    let content = Digest::salted(files.as_bytes(), packages.as_bytes()).to_string();
     format!("{}+{}", env!("CARGO_PKG_VERSION"), content.get(..8).unwrap_or_default())
 }
 

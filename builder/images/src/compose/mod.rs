@@ -16,6 +16,7 @@ use crate::file_contents::FileContents;
 use crate::lock::Lock;
 use crate::profile::{ComponentName, Profiles, Role, Source};
 use crate::recipe::linux_image::INITRAMFS;
+use crate::sbom;
 
 pub use generated::TrustedKey;
 pub use services::ServicesError;
@@ -36,6 +37,8 @@ pub struct Rootfs {
     pub initramfs: Manifest,
     pub contents: FileContents,
     pub images: BTreeMap<ComponentName, oci::Image>,
+    /// As SPDX. The tree has the same text.
+    pub sbom: String,
     /// The Debian package of each file that has one.
     pub packages: BTreeMap<image_format::manifest::ImagePath, String>,
 }
@@ -99,12 +102,17 @@ pub fn compose(
     }
     let services = services::gather(role, profiles).with_context(composing)?;
     services::check_programs(&services, tree.manifest()).with_context(composing)?;
-    let built = lock_date(lock)?;
-    let info = generated::ImageInfo { role, services: &services, trusted, addons: &profiles.addons, built };
-    let (part, version) = generated::part(&info, tree.manifest()).with_context(composing)?;
+    let listed = sbom::Contents::of(role, profiles, lock, built)?;
+    let (built, addons) = (lock.date()?, &profiles.addons);
+    let info =
+        generated::ImageInfo { role, services: &services, trusted, addons, built, packages: listed.digest() };
+    let (mut part, version) = generated::part(&info, tree.manifest()).with_context(composing)?;
+    let sbom = listed.into_document(&role.name, &version, built)?;
+    let node = part.contents.add_bytes(sbom.clone(), 0o644);
+    part.manifest.insert(format!("{}/{}", generated::HOME, sbom::FILE).parse()?, node)?;
     tree.add(GENERATED, &part.manifest).with_context(composing)?;
     contents.add_all(part.contents);
-    Ok(Rootfs { role: role.clone(), version, built, tree, initramfs, contents, images, packages })
+    Ok(Rootfs { role: role.clone(), version, built, tree, initramfs, contents, images, sbom, packages })
 }
 
 fn finished<'a>(built: &'a BTreeMap<ComponentName, Built>, name: &ComponentName) -> Result<&'a Built> {
@@ -115,18 +123,6 @@ fn stored(built: &Built) -> Part {
     let mut contents = FileContents::default();
     contents.add_tree(&built.manifest, &built.directory.join("files"));
     Part { manifest: built.manifest.clone(), contents }
-}
-
-/// The date of the newest suite in the lock.
-pub fn lock_date(lock: &Lock) -> Result<jiff::Timestamp> {
-    let mut newest = None;
-    for (suite, locked) in &lock.suites {
-        let date = locked
-            .signed_at()
-            .with_context(|| format!("reading the date {:?} of suite {suite} in the lock", locked.date))?;
-        newest = newest.max(Some(date));
-    }
-    newest.context("the lock has no suite and thus no date: run `slipway lock`")
 }
 
 #[cfg(test)]

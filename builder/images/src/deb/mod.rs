@@ -3,13 +3,9 @@
 //! No maintainer script ever runs.
 
 pub mod archive;
-#[cfg(feature = "lock")]
 pub mod index;
-#[cfg(feature = "lock")]
 pub mod relation;
-#[cfg(feature = "lock")]
 pub mod release;
-#[cfg(feature = "lock")]
 pub mod resolve;
 pub mod tree;
 

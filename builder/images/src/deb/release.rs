@@ -26,13 +26,17 @@ pub fn load_keys(directory: &Path) -> Result<Vec<SignedPublicKey>> {
     for entry in std::fs::read_dir(directory).with_context(listing)? {
         let path = entry.with_context(listing)?.path();
         if path.extension().is_some_and(|extension| extension == "asc") {
-            let reading = || format!("reading the archive key {}", path.display());
-            let text = std::fs::read_to_string(&path).with_context(reading)?;
-            keys.push(SignedPublicKey::from_string(&text).with_context(reading)?.0);
+            keys.push(load_key(&path)?);
         }
     }
     ensure!(!keys.is_empty(), "there is no *.asc file in {}", directory.display());
     Ok(keys)
+}
+
+pub fn load_key(path: &Path) -> Result<SignedPublicKey> {
+    let reading = || format!("reading the archive key {}", path.display());
+    let text = std::fs::read_to_string(path).with_context(reading)?;
+    Ok(SignedPublicKey::from_string(&text).with_context(reading)?.0)
 }
 
 impl Release {
@@ -53,7 +57,7 @@ impl Release {
             let issuers: Vec<String> = issuers.map(|fingerprint| format!("{fingerprint:X}")).collect();
             bail!(
                 "InRelease has no valid signature by a key in profiles/keys, only by [{}]: the mirror changed \
-                 the file, or Debian has new keys",
+                 the file, or Debian has new keys, which --archive-key adds",
                 issuers.join(", ")
             );
         }

@@ -45,7 +45,7 @@ impl RoleImage {
 }
 
 /// Makes the files of a role.
-pub fn role(store: &Store, rootfs: &Rootfs, sbom: String, progress: &dyn Fn(&str)) -> Result<RoleImage> {
+pub fn role(store: &Store, rootfs: &Rootfs, progress: &dyn Fn(&str)) -> Result<RoleImage> {
     let Rootfs { role, version, tree, initramfs: modules, contents, .. } = rootfs;
     let manifest = tree.manifest();
     let init = manifest.get(&INIT.parse()?).with_context(|| format!("no component contains {INIT}"))?;
@@ -68,7 +68,7 @@ pub fn role(store: &Store, rootfs: &Rootfs, sbom: String, progress: &dyn Fn(&str
         (SlotImage::FILE, Output::Stored(image.path)),
         (Initramfs::FILE, Output::Stored(initramfs.path)),
         (MANIFEST, Output::Text(manifest.to_json())),
-        (sbom::FILE, Output::Text(sbom)),
+        (sbom::FILE, Output::Text(rootfs.sbom.clone())),
         (size::FILE, Output::Text(format!("{}\n", serde_json::to_string_pretty(&sizes)?))),
         (artifacts::FILE, Output::Text(index.to_json()?)),
     ];

@@ -18,7 +18,6 @@ mod golang;
 mod packages;
 
 pub use packages::Summary;
-#[cfg(feature = "lock")]
 pub(crate) use packages::{PackageDownload, download_packages};
 
 /// What a release has besides its roles.

@@ -2,7 +2,8 @@
 //!
 //! Go modules and Rust crates are pinned by go.sum and Cargo.lock instead. The lock names no host.
 
-#[cfg(feature = "lock")]
+mod go_patches;
+pub mod own;
 pub mod renew;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,12 +28,26 @@ const HEADER: &str = "\
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Lock {
     schema: u32,
+    /// In a cluster's own lock: the digest of Slipway's lock, which it renews.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    base: Option<Digest>,
     pub go: Option<LockedGo>,
     pub suites: BTreeMap<Suite, LockedSuite>,
     pub tools: BTreeMap<ToolSetName, LockedSet>,
     pub components: BTreeMap<ComponentName, LockedSet>,
     #[serde(rename = "package")]
     packages: Vec<LockedPackage>,
+    /// In a cluster's own lock: newer patch releases, by the go.mod that they replace, such as `etcd/go.mod`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    modules: BTreeMap<String, LockedModule>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct LockedModule {
+    version: String,
+    go_mod: String,
+    go_sum: String,
 }
 
 /// The state of a suite when the lock was made.
@@ -43,6 +58,9 @@ pub struct LockedSuite {
     /// When `slipway lock` first saw this state: the time for Debian's snapshot archive. Old locks have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<jiff::Timestamp>,
+    /// The times of earlier states, from which some packages were kept.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub earlier: BTreeSet<jiff::Timestamp>,
     pub in_release: Digest,
     /// Key fingerprints.
     pub signed_by: Vec<String>,
@@ -132,7 +150,22 @@ impl Lock {
         };
         let tools = tools.into_iter().map(|(name, set)| (name, locked(set))).collect();
         let components = components.into_iter().map(|(name, set)| (name, locked(set))).collect();
-        Self { schema: SCHEMA, go, suites, tools, components, packages }
+        Self { schema: SCHEMA, base: None, go, suites, tools, components, packages, modules: BTreeMap::new() }
+    }
+
+    /// The date of the newest suite.
+    pub fn date(&self) -> Result<jiff::Timestamp> {
+        let mut newest = None;
+        for (suite, locked) in &self.suites {
+            let reading = || format!("reading the date {:?} of suite {suite} in the lock", locked.date);
+            newest = newest.max(Some(locked.signed_at().with_context(reading)?));
+        }
+        newest.context("the lock has no suite and thus no date: run `slipway lock`")
+    }
+
+    fn resolution(&self, set: &LockedSet) -> Result<Resolution> {
+        let packages = set.packages.iter().map(|id| self.package(id).cloned()).collect::<Result<_>>()?;
+        Ok(Resolution { inputs: set.inputs, packages })
     }
 
     pub fn load(path: &Path) -> Result<Self> {
@@ -161,7 +194,7 @@ impl Lock {
         let writing = || format!("writing {}", path.display());
         let file = tempfile::Builder::new()
             .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))
-            .tempfile_in(path.parent().unwrap_or(Path::new(".")))
+            .tempfile_in(path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")))
             .with_context(writing)?;
         std::fs::write(file.path(), self.to_text()?).with_context(writing)?;
         file.as_file().sync_all().with_context(writing)?;

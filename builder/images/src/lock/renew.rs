@@ -1,6 +1,7 @@
 //! Verifies Debian's suites, resolves packages and writes the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use super::{Lock, LockedGo, LockedPackage, LockedSuite, Resolution, component_inputs, tool_inputs};
 use crate::deb::index::{self, Candidate};
@@ -10,7 +11,7 @@ use crate::deb::unpack_packages;
 use crate::fetch::{PackageDownload, download_packages};
 use crate::gomod;
 use crate::mirror::Servers;
-use crate::profile::{Profiles, Source, Suite, ToolSet};
+use crate::profile::{Component, Profiles, Source, Suite, ToolSet};
 use crate::store::{Downloader, RemoteFile, Store};
 use anyhow::Context as _;
 use jiff::Timestamp;
@@ -36,27 +37,8 @@ pub fn renew(
     servers: Servers,
     progress: &Progress,
 ) -> anyhow::Result<Renewed> {
-    let archive = Archive {
-        progress,
-        servers,
-        now: Timestamp::from_second(Timestamp::now().as_second())?,
-        downloader: Downloader::new(store)?,
-        keys: release::load_keys(&profiles.keys_directory())?,
-        previous: Lock::load(&profiles.lock_path()).ok(),
-        store,
-    };
-    progress.note(&format!("Debian packages from {}", archive.servers));
-
-    let mut universe = Universe::default();
-    let mut suites = BTreeMap::new();
-    for suite in suites_of(profiles) {
-        for part in [Some(suite.clone()), suite.security()].into_iter().flatten() {
-            let (locked, candidates) =
-                archive.read_suite(&part).with_context(|| format!("reading the suite {part}"))?;
-            universe.add(suite.clone(), candidates);
-            suites.insert(part, locked);
-        }
-    }
+    let archive = Archive::open(profiles, Lock::load(&profiles.lock_path()).ok(), store, servers, progress)?;
+    let (universe, suites) = archive.read(suites_of(profiles))?;
     let mut tools = BTreeMap::new();
     for set in profiles.tools.values() {
         let packages = universe
@@ -67,22 +49,7 @@ pub fn renew(
     let mut components = BTreeMap::new();
     for component in profiles.components.values() {
         let Some(inputs) = component_inputs(component)? else { continue };
-        let packages = match &component.source {
-            Source::Deb(deb) => universe.closure(&deb.suite, &deb.packages),
-            // The tool set `cc` builds kernels, not the dependencies of the source package.
-            Source::Kernel(kernel) => universe
-                .package(&kernel.suite, &kernel.source_package)
-                .map(|source| BTreeSet::from([source.package.clone()])),
-            // Their dependencies are for installing them.
-            Source::LinuxImage(image) => {
-                universe.linux_image(&image.suite, &image.package).and_then(|kernel| {
-                    let others = image.other_packages();
-                    let others = others.iter().map(|name| universe.package(&image.suite, name));
-                    [Ok(kernel)].into_iter().chain(others).map(|found| Ok(found?.package.clone())).collect()
-                })
-            }
-            _ => Ok(BTreeSet::new()),
-        };
+        let packages = resolve(&universe, component);
         let packages = packages.with_context(|| format!("resolving the component {}", component.name))?;
         components.insert(component.name.clone(), Resolution { inputs, packages });
     }
@@ -97,20 +64,39 @@ pub fn renew(
     Ok(Renewed { lock, previous: archive.previous })
 }
 
-fn suites_of(profiles: &Profiles) -> BTreeSet<Suite> {
-    let mut suites: BTreeSet<Suite> = profiles.tools.values().map(|set| set.suite.clone()).collect();
-    for component in profiles.components.values() {
-        match &component.source {
-            Source::Deb(deb) => suites.insert(deb.suite.clone()),
-            Source::Kernel(kernel) => suites.insert(kernel.suite.clone()),
-            Source::LinuxImage(image) => suites.insert(image.suite.clone()),
-            _ => continue,
-        };
+pub(super) fn resolve(universe: &Universe, component: &Component) -> anyhow::Result<BTreeSet<LockedPackage>> {
+    match &component.source {
+        Source::Deb(deb) => universe.closure(&deb.suite, &deb.packages),
+        // The tool set `cc` builds kernels, not the dependencies of the source package.
+        Source::Kernel(kernel) => {
+            Ok(BTreeSet::from([universe.package(&kernel.suite, &kernel.source_package)?.package.clone()]))
+        }
+        // Their dependencies are for installing them.
+        Source::LinuxImage(image) => {
+            let (kernel, others) =
+                (universe.linux_image(&image.suite, &image.package), image.other_packages());
+            let others = others.iter().map(|name| universe.package(&image.suite, name));
+            [kernel].into_iter().chain(others).map(|found| Ok(found?.package.clone())).collect()
+        }
+        _ => Ok(BTreeSet::new()),
     }
-    suites
 }
 
-struct Archive<'a> {
+pub(super) fn suite_of(component: &Component) -> Option<Suite> {
+    match &component.source {
+        Source::Deb(deb) => Some(deb.suite.clone()),
+        Source::Kernel(kernel) => Some(kernel.suite.clone()),
+        Source::LinuxImage(image) => Some(image.suite.clone()),
+        _ => None,
+    }
+}
+
+fn suites_of(profiles: &Profiles) -> BTreeSet<Suite> {
+    let of_tools = profiles.tools.values().map(|set| set.suite.clone());
+    of_tools.chain(profiles.components.values().filter_map(suite_of)).collect()
+}
+
+pub(super) struct Archive<'a> {
     progress: &'a Progress,
     servers: Servers,
     now: Timestamp,
@@ -120,7 +106,43 @@ struct Archive<'a> {
     store: &'a Store,
 }
 
-impl Archive<'_> {
+impl<'a> Archive<'a> {
+    /// Suites must not be older than in `previous`.
+    pub(super) fn open(
+        profiles: &Profiles,
+        previous: Option<Lock>,
+        store: &'a Store,
+        servers: Servers,
+        progress: &'a Progress,
+    ) -> anyhow::Result<Self> {
+        progress.note(&format!("Debian packages from {servers}"));
+        let now = Timestamp::from_second(Timestamp::now().as_second())?;
+        let keys = release::load_keys(&profiles.keys_directory())?;
+        Ok(Self { progress, servers, now, downloader: Downloader::new(store)?, keys, previous, store })
+    }
+
+    pub(super) fn trust(&mut self, key: &Path) -> anyhow::Result<()> {
+        self.keys.push(release::load_key(key)?);
+        Ok(())
+    }
+
+    /// Reads suites with their security updates.
+    pub(super) fn read(
+        &self,
+        names: BTreeSet<Suite>,
+    ) -> anyhow::Result<(Universe, BTreeMap<Suite, LockedSuite>)> {
+        let (mut universe, mut suites) = (Universe::default(), BTreeMap::new());
+        for suite in names {
+            for part in [Some(suite.clone()), suite.security()].into_iter().flatten() {
+                let (locked, candidates) =
+                    self.read_suite(&part).with_context(|| format!("reading the suite {part}"))?;
+                universe.add(suite.clone(), candidates);
+                suites.insert(part, locked);
+            }
+        }
+        Ok((universe, suites))
+    }
+
     /// Verifies a suite's signature and reads its list of packages.
     fn read_suite(&self, suite: &Suite) -> anyhow::Result<(LockedSuite, Vec<Candidate>)> {
         let progress = self.progress;
@@ -161,6 +183,7 @@ impl Archive<'_> {
         let locked = LockedSuite {
             date: release.date,
             snapshot: seen.or(Some(self.now)),
+            earlier: BTreeSet::new(),
             in_release,
             signed_by: release.signed_by,
         };

@@ -3,6 +3,7 @@
 //! Time and namespace come from the lock and the image, so equal images have equal documents.
 
 mod go;
+pub mod installed;
 mod spdx;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,9 +16,8 @@ use uuid::Uuid;
 
 use self::spdx::{CreationInfo, Document, Package, Relationship};
 use crate::build::Built;
-use crate::compose::{Rootfs, lock_date};
-use crate::lock::Lock;
-use crate::profile::{Component, ComponentName, Profiles, Source};
+use crate::lock::{Lock, LockedPackage};
+use crate::profile::{Component, ComponentName, Profiles, Role, Source};
 use crate::recipe::cargo::crates::LockedCrate;
 use crate::recipe::cargo::locked_crates;
 
@@ -27,6 +27,52 @@ pub const SUFFIX: &str = "spdx.json";
 
 const DOCUMENT: &str = "SPDXRef-DOCUMENT";
 const IMAGE: &str = "SPDXRef-image";
+/// Trivy finds the distribution by this prefix, and ignores Debian's packages without it.
+const DEBIAN: &str = "SPDXRef-OperatingSystem-debian";
+/// Trivy reads a package's source behind these words.
+const SOURCE_PREFIX: &str = "built package from: ";
+/// Scanners know Debian's releases by number, and its security tracker by name.
+const RELEASES: [(&str, &str); 4] =
+    [("bullseye", "11"), ("bookworm", "12"), ("trixie", "13"), ("forky", "14")];
+
+/// The packages of a role's image.
+#[derive(Debug, Default)]
+pub struct Contents(Found);
+
+impl Contents {
+    pub fn of(
+        role: &Role,
+        profiles: &Profiles,
+        lock: &Lock,
+        built: &BTreeMap<ComponentName, Built>,
+    ) -> Result<Self> {
+        let mut found = Found::default();
+        for component in components(role, profiles)? {
+            let name = &component.name;
+            let contents = built.get(name).with_context(|| format!("{name} was not built"))?;
+            add_component(&mut found, IMAGE, component, contents, profiles, lock)
+                .with_context(|| format!("listing what component {name} is made of"))?;
+        }
+        Ok(Self(found))
+    }
+
+    /// A part of the image's version: a fixed package needs an upgrade even if the image has none of its changed files.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        Digest::of(self.0.packages.iter().map(|package| package.id.as_str()).collect::<String>().as_bytes())
+    }
+
+    /// Returns the document as JSON.
+    pub fn into_document(self, role: &str, version: &str, created: Timestamp) -> Result<String> {
+        let (Self(mut found), name) = (self, format!("slipway-{role}"));
+        let mut image = Package::new(IMAGE.to_owned(), &name, version);
+        image.primary_package_purpose = Some("OPERATING-SYSTEM");
+        found.add(DOCUMENT, image);
+        let name = format!("{name}-{version}");
+        let digest = Digest::of(format!("{name} {created}").as_bytes());
+        found.into_document(name, &digest, created)
+    }
+}
 
 #[derive(Debug, Default)]
 struct Found {
@@ -78,35 +124,13 @@ pub fn of_component(
 ) -> Result<String> {
     let mut found = Found::default();
     add_component(&mut found, DOCUMENT, component, built, profiles, lock)?;
-    found.into_document(component.name.to_string(), &built.key, lock_date(lock)?)
-}
-
-/// Returns the document of an image as JSON.
-pub fn document(
-    rootfs: &Rootfs,
-    profiles: &Profiles,
-    lock: &Lock,
-    built: &BTreeMap<ComponentName, Built>,
-) -> Result<String> {
-    let digest = rootfs.tree.manifest().digest();
-    let name = format!("slipway-{}", rootfs.role.name);
-    let mut image = Package::new(IMAGE.to_owned(), &name, &rootfs.version);
-    image.primary_package_purpose = Some("OPERATING-SYSTEM");
-    let mut found = Found::default();
-    found.add(DOCUMENT, image);
-    for component in components(rootfs, profiles)? {
-        let contents =
-            built.get(&component.name).with_context(|| format!("{} was not built", component.name))?;
-        add_component(&mut found, IMAGE, component, contents, profiles, lock)
-            .with_context(|| format!("listing what component {} is made of", component.name))?;
-    }
-    found.into_document(format!("{name}-{}", rootfs.version), &digest, rootfs.built)
+    found.into_document(component.name.to_string(), &built.key, lock.date()?)
 }
 
 /// The role's components, and those inside its pod images.
-fn components<'a>(rootfs: &Rootfs, profiles: &'a Profiles) -> Result<Vec<&'a Component>> {
+fn components<'a>(role: &Role, profiles: &'a Profiles) -> Result<Vec<&'a Component>> {
     let mut found = Vec::new();
-    for name in rootfs.role.components.iter().chain(&rootfs.role.images) {
+    for name in role.components.iter().chain(&role.images) {
         let component = profiles.component(name)?;
         found.push(match &component.source {
             Source::Image(image) => profiles.component(&image.component)?,
@@ -166,20 +190,37 @@ fn add_debian_packages(
             continue;
         }
         let text = format!("{} {}", locked.name, locked.version);
+        let (source, source_version) = tracked_source(locked);
+        let codename = locked.suite.as_str().split('-').next().unwrap_or_default();
+        let release =
+            RELEASES.iter().find(|(name, _)| *name == codename).map_or(codename, |(_, number)| number);
+        // Grype reads the source from `upstream`.
         let purl = format!(
-            "pkg:deb/debian/{}@{}?arch={}&distro={}",
+            "pkg:deb/debian/{}@{}?arch={}&distro=debian-{release}&upstream={}",
             spdx::purl_text(&locked.name),
             spdx::purl_text(&locked.version),
             locked.architecture,
-            locked.suite
+            spdx::purl_text(&format!("{source}@{source_version}")),
         );
         let mut package = Package::new(spdx::id("deb", &text), &locked.name, &locked.version)
             .with_sha256(&locked.sha256)
             .with_purl(purl);
-        package.source_info = Some(format!("built from Debian's source package {}", locked.source));
+        package.source_info = Some(format!("{SOURCE_PREFIX}{source} {source_version}"));
         found.add(id, package);
+        if found.packages.iter().all(|package| package.id != DEBIAN) {
+            found.add(id, Package::new(DEBIAN.to_owned(), "debian", release));
+        }
     }
     Ok(())
+}
+
+/// Name and version of the source package, as Debian's security tracker has them.
+pub(crate) fn tracked_source(locked: &LockedPackage) -> (&str, &str) {
+    match locked.source.split_once(' ').unwrap_or((&locked.source, &locked.version)) {
+        // This source only adds signatures, and spells the version in another way.
+        (name, _) if name.starts_with("linux-signed-") => ("linux", &locked.version),
+        source => source,
+    }
 }
 
 fn add_go_modules(found: &mut Found, id: &str, built: &Built) -> Result<()> {

@@ -139,6 +139,20 @@ impl Downloader {
         }
     }
 
+    /// Downloads a large file without a known digest.
+    pub fn save(&self, url: &str, limit: u64, to: &mut File) -> Result<()> {
+        let mut attempt = || -> Result<()> {
+            let response = self.client.get(url).send()?;
+            ensure!(response.status() == StatusCode::OK, "the server answered {}", response.status());
+            ensure!(
+                std::io::copy(&mut response.take(limit + 1), to)? <= limit,
+                "it has more than {limit} bytes"
+            );
+            Ok(())
+        };
+        attempt().with_context(|| format!("downloading {url}"))
+    }
+
     /// Downloads a file into the store, unless it is there. Calls `progress` with the number of bytes so far.
     pub fn fetch(&self, file: &RemoteFile, progress: &dyn Fn(u64)) -> Result<Origin> {
         let _lock = self.store.lock_exclusively(&format!("blob-{}", file.digest), || ())?;

@@ -15,6 +15,8 @@ pub struct CertInfo {
     /// Empty if the subject has no CN.
     pub common_name: String,
     pub organizations: Vec<String>,
+    /// In hexadecimal, with colons.
+    pub serial: String,
     pub dns_names: Vec<String>,
     pub addresses: Vec<IpAddr>,
     pub not_before: Timestamp,
@@ -49,6 +51,7 @@ impl CertInfo {
         let mut info = Self {
             common_name: texts(subject.iter_common_name())?.pop().unwrap_or_default(),
             organizations: texts(subject.iter_organization())?,
+            serial: certificate.raw_serial_as_string(),
             dns_names: Vec::new(),
             addresses: Vec::new(),
             not_before: instant(certificate.validity().not_before.timestamp())?,

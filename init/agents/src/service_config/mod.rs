@@ -81,6 +81,10 @@ pub(crate) fn render(config: &MachineConfig, kubelet: impl Into<KubeletState>, m
     let mut out = Rendered::default();
     node_api(&config.api, &mut out);
     log_forward(config, &mut out);
+    match config.system.debug_until {
+        Some(day) => out.args("debug", &[day.to_string()]),
+        None => out.off("debug"),
+    }
     let PartConfigs { lb, etcd, control_plane, worker } = &config.parts;
     if let Some(lb) = lb {
         lb::render(config, lb, &mut out);

@@ -486,7 +486,7 @@ fn warnings_are_for_the_pods_that_are_refused() {
 }
 
 #[test]
-fn services_that_another_network_plugin_replaces_are_off() {
+fn services_that_the_config_does_not_use_are_off() {
     let mut config = config(Part::Worker);
     let off = |config: &MachineConfig| {
         let files = render(config, NodeIdentity::None).files;
@@ -494,6 +494,8 @@ fn services_that_another_network_plugin_replaces_are_off() {
         let off = overlays.filter(|file| Overlay::decode(&file.bytes).unwrap().off);
         off.map(|file| file.path.file_name().unwrap().to_string_lossy().into_owned()).collect::<Vec<_>>()
     };
+    assert_eq!(off(&config), ["debug"]);
+    config.system.debug_until = Some(jiff::civil::date(2027, 1, 31));
     assert_eq!(off(&config), [""; 0]);
     config.cluster.kubernetes.kube_proxy = Included(false);
     assert_eq!(off(&config), ["kube-proxy"]);

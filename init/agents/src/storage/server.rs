@@ -1,7 +1,7 @@
 //! The disks agent: tells operators what is on each disk, clears disks that they give up, and takes the order to reset the
 //! machine. Requests come from the node API.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufReader};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::thread;
@@ -11,7 +11,7 @@ use image_format::disk::{DISK_BYTES, ESP};
 use image_format::medium;
 use machine_config::service::Group;
 use node_api::limits::STALLED_WITHIN;
-use node_common::disk_requests::{DiskContent, DisksRequest, Identity, LINE_MAX, SOCKET};
+use node_common::disk_requests::{DiskContent, DisksRequest, Identity, SOCKET};
 use node_common::files::FileError;
 use node_common::notify::Notifier;
 use node_common::{disks, paths};
@@ -57,9 +57,7 @@ fn serve(listener: &UnixListener) {
 fn answer(client: &UnixStream) -> io::Result<()> {
     client.set_read_timeout(Some(STALLED_WITHIN))?;
     client.set_write_timeout(Some(STALLED_WITHIN))?;
-    let mut line = Vec::new();
-    BufReader::new(client).take(LINE_MAX).read_until(b'\n', &mut line)?;
-    match serde_json::from_slice(&line)? {
+    match socket::receive(&mut BufReader::new(client))? {
         DisksRequest::List => reply(client, &Ok(list())),
         DisksRequest::Wipe(identity) => reply(client, &wipe_disk(&identity)),
         DisksRequest::Reset { keep_data, power_off } => {
@@ -69,10 +67,8 @@ fn answer(client: &UnixStream) -> io::Result<()> {
     }
 }
 
-fn reply<T: Serialize>(mut client: &UnixStream, outcome: &Result<T, String>) -> io::Result<()> {
-    let mut line = serde_json::to_vec(outcome)?;
-    line.push(b'\n');
-    client.write_all(&line)
+fn reply<T: Serialize>(client: &UnixStream, outcome: &Result<T, String>) -> io::Result<()> {
+    socket::send(client, outcome)
 }
 
 fn list() -> Vec<DiskContent> {

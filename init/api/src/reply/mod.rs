@@ -1,6 +1,7 @@
 //! Reply types. Later versions may add fields, but never remove or redefine them. `…_ms` fields count from
 //! boot.
 
+mod audit_log;
 mod boot;
 mod config;
 mod error;
@@ -13,6 +14,7 @@ mod network;
 mod service;
 mod upgrade;
 
+pub use audit_log::{AuditEntry, AuditLog};
 pub use boot::{Boot, BootMark, ServiceBoot};
 pub use config::{Certificate, Certificates, Config, ConfigChange, ConfigTrial, TrialPhase};
 pub use error::{ErrorCode, ErrorReply};

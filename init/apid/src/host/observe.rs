@@ -35,7 +35,7 @@ impl Host {
         self.read(path).unwrap_or_default()
     }
 
-    fn path(&self, path: &str) -> PathBuf {
+    pub fn path(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
 

@@ -9,7 +9,7 @@ use http_body_util::BodyExt;
 use hyper::StatusCode;
 use node_api::Role;
 use node_api::limits::{BODY_BYTES_MAX, CONNECTIONS_PER_CLIENT_MAX, LOG_STREAMS_PER_CLIENT_MAX};
-use node_api::reply::{Accepted, ErrorCode, ErrorReply, Event, LogLine, Services, Status};
+use node_api::reply::{Accepted, AuditLog, ErrorCode, ErrorReply, Event, LogLine, Services, Status};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, UnixListener};
 use tokio::time::{Instant, sleep, timeout};
@@ -74,6 +74,32 @@ async fn orders_reach_pid1_with_the_clients_name() {
             shutdown(ShutdownKind::PowerOff, "requested by ann", true),
         ]
     );
+}
+
+#[tokio::test]
+async fn the_audit_log_has_changes_and_denials_but_no_config() {
+    let server = TestServer::start().await;
+    for (role, path, body) in [
+        (Role::Admin, "/v1/reboot", r#"{"reason":"new disk"}"#),
+        (Role::Operator, "/v1/services/kubelet/reload", ""),
+        (Role::Upgrader, "/v1/services/kubelet/stop", ""),
+        (Role::Admin, "/v1/config", "trusted comment: w1 serial 7 of demo\nkey = 's3cret'"),
+        (
+            Role::Admin,
+            "/v1/inspect/debug",
+            "{\"image\":\"a\",\"layers\":[],\"command\":[\"sh\"],\"environment\":[]}\n",
+        ),
+    ] {
+        server.role(role).await.request::<serde_json::Value>("POST", path, body).await.unwrap();
+    }
+    let log: AuditLog = server.role(Role::Reader).await.get("/v1/audit-log").await.unwrap();
+    let [reboot, reload, stop, config, debug] = &log.entries[..] else { panic!("{log:#?}") };
+    assert_eq!((&*reboot.client, reboot.role, &*reboot.address), ("ann", Some(Role::Admin), "127.0.0.1"));
+    assert!(reboot.details.contains("new disk") && reboot.certificate != reload.certificate);
+    let outcomes = [reboot, reload, stop].map(|entry| entry.outcome.as_deref().unwrap());
+    assert_eq!(outcomes, ["ok", "cannot reload", "denied"]);
+    assert_eq!((&*config.details, &*debug.details), ("serial 7", "a: sh"));
+    assert!(debug.outcome.as_ref().unwrap().contains("debug-until"));
 }
 
 #[tokio::test]

@@ -58,6 +58,8 @@ groups!(
     NodeIdentity = 969 "node-identity",
     /// May connect to the etcd agent's socket.
     EtcdControl = 975 "etcd-control",
+    /// May connect to the sockets of the agents inspect and debug.
+    Inspect = 976 "inspect",
 );
 
 /// Who may read a service's directory. Only the service writes.

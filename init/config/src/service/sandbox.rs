@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Sandbox {
-    /// No sandbox: for containerd and the kubelet. Excludes all other fields.
+    /// No sandbox: for services that run containers. Excludes all other fields.
     pub privileged: bool,
     /// Capabilities in the bounding set and, for services that do not run as root, in the ambient set.
     pub capabilities: BTreeSet<Capability>,

@@ -68,7 +68,7 @@ pub(super) fn run(input: &[u8]) {
             Order::Shutdown { .. } => Role::Admin,
             _ => Role::Operator,
         };
-        assert!(role.is_some_and(|role| role.suffices_for(needed)), "{role:?} ordered {order:?}");
+        assert!(role >= Some(needed), "{role:?} ordered {order:?}");
     }
     let Some((head, body)) = split(&received) else { return };
     let status: u16 = head.get(9..12).unwrap().parse().expect("a reply starts with a status line");
@@ -89,7 +89,7 @@ fn split(received: &[u8]) -> Option<(&str, &[u8])> {
 /// Returns the replies, and whether the server has closed the connection.
 async fn exchange(api: &Arc<Api>, role: Option<Role>, request_bytes: &[u8]) -> (Vec<u8>, bool) {
     let (ours, theirs) = duplex(PIPE);
-    let client = Arc::new(Client { name: "ann".to_owned(), role });
+    let client = Arc::new(Client { name: "ann".to_owned(), role, ..Client::default() });
     let service = service_fn(move |request: HttpRequest<hyper::body::Incoming>| {
         let (api, client) = (Arc::clone(api), Arc::clone(&client));
         async move { Ok::<_, Infallible>(api.answer(request, &client).await) }

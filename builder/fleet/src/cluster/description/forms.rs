@@ -74,7 +74,7 @@ fn subnets(document: &DeTable<'_>) -> Vec<Ipv4Net> {
     sections.filter_map(subnet).collect()
 }
 
-/// Short forms: `endpoint = "HOST"`, `disk = "/dev/sda"` and `cards = [CARD]`.
+/// Short forms: `endpoint = "HOST"`, `disk = "/dev/sda"`, `cards = [CARD]`, and a date without quotes.
 fn expand(document: &mut DeTable<'_>) {
     let table = |name: &'static str, value: &mut Spanned<DeValue<'_>>| {
         if value.get_ref().is_str() || (name == MACHINES && value.get_ref().is_array()) {
@@ -90,6 +90,12 @@ fn expand(document: &mut DeTable<'_>) {
         && let Some(DeValue::Table(sysctls)) = system.get_mut("sysctls").map(Spanned::get_mut)
     {
         flatten("", std::mem::take(sysctls), sysctls);
+    }
+    if let Some(DeValue::Table(system)) = document.get_mut("system").map(Spanned::get_mut)
+        && let Some(until) = system.get_mut("debug-until").map(Spanned::get_mut)
+        && let DeValue::Datetime(date) = until
+    {
+        *until = DeValue::String(date.to_string().into());
     }
     let Some(DeValue::Array(machines)) = document.get_mut("machine").map(Spanned::get_mut) else { return };
     for machine in machines.iter_mut() {

@@ -43,6 +43,7 @@ pub(super) fn all(config: &MachineConfig, plane: &ControlPlaneConfig, resolvers:
     objects.extend(token::objects(config, plane));
     objects.extend(rights::for_members());
     objects.extend(dns::objects(config, resolvers));
+    objects.extend(rights::for_upgraders());
     objects
 }
 

@@ -40,6 +40,35 @@ pub(super) fn for_members() -> Vec<Object> {
     ]
 }
 
+/// What `slipway upgrade --all` needs: to drain Nodes, and to hold the lock against other operators.
+pub(super) fn for_upgraders() -> Vec<Object> {
+    const NAME: &str = "slipway:upgraders";
+    let drain = json!([
+        { "apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list", "patch"] },
+        { "apiGroups": [""], "resources": ["pods"], "verbs": ["list"] },
+        { "apiGroups": [""], "resources": ["pods/eviction"], "verbs": ["create"] },
+    ]);
+    let leases = |verbs: &[&str]| json!({ "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs });
+    let mut lock = leases(&["get", "patch"]);
+    lock["resourceNames"] = json!(["slipway-upgrade"]);
+    let in_kube_system = |kind: &str, mut body: Value| {
+        body["apiVersion"] = json!(format!("{GROUP}/v1"));
+        body["kind"] = json!(kind);
+        body["metadata"] = json!({ "name": NAME, "namespace": "kube-system" });
+        object(&format!("/apis/{GROUP}/v1/namespaces/kube-system/{}s", kind.to_lowercase()), body)
+    };
+    let bound = json!({
+        "roleRef": { "apiGroup": GROUP, "kind": "Role", "name": NAME },
+        "subjects": [{ "apiGroup": GROUP, "kind": "Group", "name": NAME }],
+    });
+    vec![
+        role(NAME, &drain),
+        binding(NAME, NAME, &Subject::Group(NAME)),
+        in_kube_system("Role", json!({ "rules": [lock, leases(&["create"])] })),
+        in_kube_system("RoleBinding", bound),
+    ]
+}
+
 /// Flannel needs the addresses of all nodes; by default a node may read only its own Node object.
 fn flannel_role() -> Object {
     role(

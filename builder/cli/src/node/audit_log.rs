@@ -1,0 +1,51 @@
+//! `slipway audit-log`: who has changed what.
+
+use anyhow::Result;
+use fleet::node::ApiRequest;
+use jiff::Timestamp;
+use node_api::Verb;
+use node_api::reply::{AuditEntry, AuditLog};
+
+use super::show;
+use super::style::Severity;
+use super::table::Cell;
+use super::target_args::TargetArgs;
+use crate::Context;
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Show only this number of the latest entries of each machine. Default: all
+    #[arg(long, value_name = "N")]
+    tail: Option<usize>,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+const HEAD: [&str; 6] = ["TIME", "CLIENT", "FROM", "REQUEST", "OUTCOME", "DETAILS"];
+
+pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
+    let request = ApiRequest::new(Verb::AuditLog);
+    let skipped = |log: &AuditLog| args.tail.map_or(0, |tail| log.entries.len().saturating_sub(tail));
+    if context.json {
+        let shorten = |log: &mut AuditLog| drop(log.entries.drain(..skipped(log)));
+        return show::json(&args.target, &args.target.load()?, &request, shorten);
+    }
+    show::table(&args.target, context, &request, &HEAD, |log: &AuditLog| {
+        log.entries.iter().skip(skipped(log)).map(row).collect()
+    })
+}
+
+fn row(AuditEntry { time, client, role, address, request, details, outcome, .. }: &AuditEntry) -> Vec<Cell> {
+    vec![
+        time.parse::<Timestamp>().map_or_else(|_| time.clone(), |time| format!("{time:.0}")).into(),
+        format!("{client} ({})", role.map_or("no role", |role| role.as_str())).into(),
+        address.into(),
+        request.trim_start_matches("/v1/").into(),
+        match outcome.as_deref() {
+            Some("ok") => "ok".into(),
+            Some(error) => Cell::new(error, Severity::Bad),
+            None => Cell::new("unknown", Severity::Busy),
+        },
+        details.into(),
+    ]
+}

@@ -1,0 +1,102 @@
+//! Links and routes, from /sys and /proc.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use ipnet::Ipv4Net;
+
+const LINKS: &str = "/sys/class/net";
+const IFF_UP: u32 = 1;
+/// Bytes of the kernel's `struct __fdb_entry`.
+const BRIDGE_ENTRY: usize = 16;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Route {
+    pub link: String,
+    pub gateway: Option<Ipv4Addr>,
+}
+
+pub(super) fn names() -> Vec<String> {
+    entries(Path::new(LINKS))
+}
+
+fn entries(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+    names.sort();
+    names
+}
+
+fn path(link: &str, file: &str) -> PathBuf {
+    Path::new(LINKS).join(link).join(file)
+}
+
+pub(super) fn number(link: &str, file: &str) -> Option<u32> {
+    let text = fs::read_to_string(path(link, file)).ok()?;
+    match text.trim().strip_prefix("0x") {
+        Some(digits) => u32::from_str_radix(digits, 16).ok(),
+        None => text.trim().parse().ok(),
+    }
+}
+
+/// The NICs that the machine uses, and whether each has a carrier.
+pub(super) fn carriers() -> Vec<(String, bool)> {
+    let is_used = |link: &String| {
+        path(link, "device").exists() && number(link, "flags").is_some_and(|flags| flags & IFF_UP != 0)
+    };
+    let with_carrier = |link: String| {
+        let has_carrier = number(&link, "carrier") == Some(1);
+        (link, has_carrier)
+    };
+    names().into_iter().filter(is_used).map(with_carrier).collect()
+}
+
+pub(super) fn route(to: Ipv4Addr) -> Option<Route> {
+    best_route(&fs::read_to_string("/proc/net/route").ok()?, to)
+}
+
+fn best_route(table: &str, to: Ipv4Addr) -> Option<Route> {
+    let address = |hex: &str| Some(Ipv4Addr::from(u32::from_str_radix(hex, 16).ok()?.to_ne_bytes()));
+    let parse = |line: &str| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [link, network, gateway, _, _, _, metric, mask, ..] = words[..] else { return None };
+        let network = Ipv4Net::with_netmask(address(network)?, address(mask)?).ok()?;
+        let gateway = address(gateway).filter(|gateway| !gateway.is_unspecified());
+        let rank = (network.prefix_len(), std::cmp::Reverse(metric.parse::<u32>().ok()?));
+        network.contains(&to).then(|| (rank, Route { link: link.to_owned(), gateway }))
+    };
+    table.lines().filter_map(parse).max_by_key(|(rank, _)| *rank).map(|(_, route)| route)
+}
+
+/// The host's end of a pod's link. The pod must have answered a packet recently.
+pub(super) fn of_pod(pod: Ipv4Addr) -> Option<String> {
+    let Route { link, gateway: None } = route(pod)? else { return None };
+    let Ok(table) = fs::read(path(&link, "brforward")) else {
+        // Some network plugins have a route to each pod.
+        return (number(&link, "iflink") != number(&link, "ifindex")).then_some(link);
+    };
+    let neighbours = fs::read_to_string("/proc/net/arp").ok()?;
+    let neighbour = neighbours.lines().find(|line| line.split(' ').next() == Some(&pod.to_string()))?;
+    let mac = neighbour.split_whitespace().nth(3)?.split(':').map(|byte| u8::from_str_radix(byte, 16).ok());
+    let mac = mac.collect::<Option<Vec<u8>>>()?;
+    let entry = table.as_chunks::<BRIDGE_ENTRY>().0.iter().find(|entry| entry.starts_with(&mac))?;
+    let port = u32::from(u16::from_le_bytes([entry[6], entry[12]]));
+    entries(&path(&link, "brif")).into_iter().find(|name| number(name, "brport/port_no") == Some(port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_prefix_and_then_the_lowest_metric_wins() {
+        let table = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT
+eth1 00000000 02004D0A 0003 0 0 200 00000000 0 0 0
+eth0 00000000 01004D0A 0003 0 0 100 00000000 0 0 0
+cni0 0001F40A 00000000 0001 0 0 300 00FFFFFF 0 0 0";
+        let route = |link: &str, gateway| Some(Route { link: link.to_owned(), gateway });
+        assert_eq!(best_route(table, [10, 244, 1, 7].into()), route("cni0", None));
+        assert_eq!(best_route(table, [10, 244, 2, 7].into()), route("eth0", Some([10, 77, 0, 1].into())));
+    }
+}
