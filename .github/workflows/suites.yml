@@ -26,9 +26,11 @@ jobs:
           - earlier-releases
           - failover
           - firmware
+          - inspect
           - install
           - lifecycle
           - networks
+          - patches
           - release
           - rolling-upgrades
           - trials

@@ -11,9 +11,12 @@ mod disasters;
 mod docs;
 mod earlier_release;
 mod etcd;
+mod feeds;
 mod firewall;
 mod firmware;
+mod fixed_mirror;
 mod ha;
+mod inspect;
 mod integrity;
 mod known_settings;
 mod life;
@@ -23,6 +26,7 @@ mod network_boot;
 mod other_host;
 mod outage;
 mod own_objects;
+mod patches;
 mod policies;
 mod postgres;
 mod release;
@@ -91,6 +95,8 @@ fn main() -> ExitCode {
             changes::trials(),
             trials::trials(),
             disasters::trials(),
+            inspect::trials(),
+            patches::trials(),
             volumes::trials(),
             addons_services::trials(),
             workloads::trials(),
