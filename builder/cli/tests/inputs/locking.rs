@@ -175,7 +175,7 @@ fn a_clusters_lock_renews_what_it_can_and_belongs_to_one_version_of_slipway() {
         let profile = format!("description = 'd'\nlicense = 'MIT'\n[deb]\npackages = ['{package}']\n");
         fixture.write(&format!("profiles/components/{name}/component.toml"), &profile);
     }
-    let role = "description = 'd'\nparts = ['lb', 'etcd', 'control-plane', 'worker']\ncomponents = ['one', 'two']\nbudget-mib = 1\n";
+    let role = "description = 'd'\nparts = ['etcd', 'control-plane', 'worker']\ncomponents = ['one', 'two']\nbudget-mib = 1\n";
     fixture.write("profiles/roles/single.toml", role);
     fixture.write("mine/cluster.toml", "name = 'a'\n[network]\nmachines = '10.0.0.0/24'\n[[machine]]\nname = 's1'\nrole = 'single'\naddress = '10.0.0.2'\n");
     succeeded(fixture.run(&["lock"]));
