@@ -55,7 +55,7 @@ pub struct FixedMirror {
 type Files = BTreeMap<String, Vec<u8>>;
 
 impl FixedMirror {
-    /// Fixes the packages whose names begin with one of `prefixes`. The store must have them.
+    /// Fixes each package with a name that begins with one of `prefixes`. The store must have these packages.
     pub fn start(prefixes: &[&str]) -> Result<Self> {
         let lock: Lock = toml::from_str(&fs::read_to_string(cli::root().join("profiles/slipway.lock"))?)?;
         let (mut files, mut fixed, depends) = (Files::new(), BTreeMap::new(), dependencies(&lock)?);

@@ -88,7 +88,7 @@ fn boot() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Runs a command, whose output must have `expected`.
+/// Runs a command, and requires `expected` in the output.
 fn expect(cluster: &Cluster, succeeds: bool, words: &str, expected: &str) -> Result<String> {
     let output = Client::admin(&cluster.files()).attempt(&words.split(' ').collect::<Vec<_>>())?;
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

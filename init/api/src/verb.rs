@@ -122,7 +122,7 @@ table! {
     Shutdown: Post "/v1/shutdown", Admin, Document, "Shut the machine down";
     ResetMachine: Post "/v1/reset", Admin, Document, "Reboot into the state before the first config";
     Sbom: Get "/v1/sbom", Reader, Document, "Get the software bill of materials of the running system, as SPDX";
-    AuditLog: Get "/v1/audit-log", Reader, Document, "Show who has changed what";
+    AuditLog: Get "/v1/audit-log", Reader, Document, "Show each change with its operator and time";
     Probe: Post "/v1/inspect/probe", Operator, Document, "Check the network from the machine";
     Read: Post "/v1/inspect/read", Operator, Document, "Read a file or list a directory";
     Capture: Post "/v1/inspect/capture", Admin, Lines, "Capture packets";

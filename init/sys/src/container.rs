@@ -12,7 +12,7 @@ use nix::sched::{CloneFlags, unshare};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::mount::MountPropagationFlags;
 
-/// Gives this thread a mount namespace, whose changes do not reach the host.
+/// Gives this thread a mount namespace. Later mounts do not reach the host.
 pub fn unshare_mounts() -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     Ok(rustix::mount::mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?)

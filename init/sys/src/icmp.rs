@@ -6,7 +6,7 @@ use std::net::UdpSocket;
 use rustix::net::sockopt::{Ipv4PathMtuDiscovery, set_ip_mtu_discover};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 
-/// Opens a socket whose packets are never fragmented. It sends ICMP messages, and receives them with their IP header.
+/// Opens an ICMP socket that never fragments packets. Received messages begin with the IP header.
 /// The type only lends its methods.
 pub fn open() -> io::Result<UdpSocket> {
     let socket =

@@ -22,7 +22,7 @@ use crate::context::Exit;
 
 /// Errors have 1, and wrong options 2.
 const EXIT_FIXABLE: u8 = 3;
-/// Machines whose SBOMs are in memory at a time.
+/// The most SBOMs in memory at a time.
 const MACHINES_AT_ONCE: usize = 32;
 /// Of vulnerabilities and of machines, in a row of the table.
 const NAMES_MAX: usize = 3;

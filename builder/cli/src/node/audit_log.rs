@@ -1,4 +1,4 @@
-//! `slipway audit-log`: who has changed what.
+//! `slipway audit-log`
 
 use anyhow::Result;
 use fleet::node::ApiRequest;

@@ -103,7 +103,7 @@ pub enum Verb {
     BootTimes(boot_times::Args),
     /// List the known vulnerabilities of machines or images.
     Audit(audit::Args),
-    /// Show who has changed what.
+    /// Show each change with its operator and time.
     AuditLog(audit_log::Args),
     /// Write an archive for a bug report, without secrets.
     Support(support::Args),

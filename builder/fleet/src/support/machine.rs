@@ -96,7 +96,7 @@ fn reduce(verb: Verb, document: &mut Value) {
                 all.filter(|process| process["service"].as_str().is_none_or(|service| service == "debug"));
             foreign.filter_map(Value::as_object_mut).for_each(|process| drop(process.remove("command")));
         }
-        // As a document, whose secret fields can be found by name.
+        // In a parsed document, secret fields can be found by name.
         Verb::Config => {
             if let Some(text) = document.get_mut("text") {
                 *text = toml::from_str(text.as_str().unwrap_or_default()).unwrap_or_default();

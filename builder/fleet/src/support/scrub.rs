@@ -18,7 +18,7 @@ const LINES_MAX: usize = 200;
 /// Endings of the names of fields, flags and variables with secret values.
 const NAMES: &str = "pass(?:word|wd|phrase)|secret|token|credentials?|auth(?:orization)?|(?:api|access|private|secret|encryption)[-_]?key";
 
-/// Secrets whose values are known.
+/// Secrets with known values.
 #[derive(Debug)]
 pub(super) struct Known {
     values: BTreeSet<String>,

@@ -14,7 +14,7 @@ use crate::gomod;
 use crate::profile::{Component, Profiles, Source};
 use crate::store::{Area, Entry, KeyHasher, Store};
 
-/// A program whose patch releases operators can get by themselves.
+/// A program that `slipway lock --cluster` renews.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Upstream {
     /// Its directory in `profiles/components`.

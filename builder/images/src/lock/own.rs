@@ -1,7 +1,7 @@
 //! A cluster's own lock: Slipway's, with Debian's newest packages and the newest patch releases of the main programs.
 //!
-//! Compilers for C, boot tools and the lab's kernel keep Slipway's pins. Renewing them would recompile the lab's kernel,
-//! whose patches may no longer apply.
+//! Compilers for C, boot tools and the lab's kernel keep Slipway's pins. Renewing them would recompile the lab's kernel.
+//! A newer kernel may also reject our patches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -26,7 +26,7 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 /// Rounds of killing, for processes that start others meanwhile.
 const KILL_ROUNDS: usize = 50;
 
-/// Needs a thread of its own, whose root directory it changes.
+/// Changes the root directory of the calling thread, so each session needs a new thread.
 pub(super) fn run(mut input: BufReader<UnixStream>, request: &DebugRequest) {
     let Ok(client) = input.get_ref().try_clone() else { return };
     let outcome = root::enter(&mut input, &request.layers)
