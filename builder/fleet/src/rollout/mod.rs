@@ -6,6 +6,7 @@ pub mod configure;
 pub mod defragment;
 mod drain;
 pub mod engine;
+mod failed;
 pub mod fleet;
 pub(crate) mod lock;
 pub mod machine;

@@ -4,43 +4,26 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use node_api::Verb;
-use node_api::reply::{Upgrade, UpgradePhase};
+use node_api::reply::Upgrade;
 use semver::Version;
-use serde_json::json;
 
 use super::fleet::Fleet;
-use super::lock;
 use super::machine::{Machine, System};
 use super::systems::{self, Systems};
-use crate::kubernetes::objects::Lease;
+use super::{failed, lock};
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, fan_out};
-
-/// The annotation of the lock's Lease with failed versions, oldest first. A machine knows only its last failure.
-const FAILED: &str = "slipway-failed-versions";
-const FAILED_MAX: usize = 100;
 
 pub(super) async fn check(fleet: &Fleet, systems: &Systems) -> Result<()> {
     let api = fleet.api.as_ref().context("it needs the Kubernetes API")?;
-    let lease: Lease = api.read(lock::PATH).await?;
-    let stored = lease.metadata.annotations.get(FAILED).map_or("", String::as_str);
-    let mut failed: Vec<String> = stored.split_whitespace().map(str::to_owned).collect();
+    let mut failed = failed::of_lease(&api.read(lock::PATH).await?);
     let replies =
         fan_out::send::<Upgrade>(&fleet.target, &ApiRequest::new(Verb::Upgrade), CONNECT_TIMEOUT).all().await;
     let mut found = Vec::new();
     for (machine, reply) in replies {
         match reply {
-            Ok(Upgrade { phase: UpgradePhase::Failed, update: Some(update), .. })
-                if !failed.contains(&update.version) =>
-            {
-                failed.push(update.version);
-            }
-            Ok(_) => {}
+            Ok(upgrade) => failed.extend(failed::of_machine(&upgrade).map(str::to_owned)),
             Err(_) => found.push(format!("{} does not tell how its last upgrade ended", machine.name)),
         }
-    }
-    let text = failed[failed.len().saturating_sub(FAILED_MAX)..].join(" ");
-    if text != stored {
-        api.merge(lock::PATH, &json!({ "metadata": { "annotations": { FAILED: text } } })).await?;
     }
     found.extend(objections(&fleet.observe(None).await?, systems, &failed));
     let unready = api.nodes().await?.into_iter().filter(|node| !node.is_ready());

@@ -9,6 +9,7 @@ use node_api::Verb;
 use node_api::reply::{Accepted, MissingBlocks, Status, Upgrade, UpgradePhase};
 use progress::{Amount, Outcome};
 
+use super::failed;
 use super::fleet::{Fleet, ask};
 use super::reboot::{is_node_ready, until_healthy};
 use crate::node::{CONNECT_TIMEOUT, Connection, Machine, Upload};
@@ -57,7 +58,10 @@ impl MachineUpgrade<'_> {
     pub async fn run(&self) -> Result<Upgraded> {
         let Self { fleet, machine, bundle } = self;
         let (started, version) = (Instant::now(), &bundle.header().version);
-        let from = self.running().await?;
+        let before: Upgrade = ask(&fleet.target, machine, Verb::Upgrade).await?;
+        // The machine forgets its last failure when it writes an update.
+        failed::remember(fleet, &before).await;
+        let from = before.version;
         let booted = || wait(fleet, machine, |found| outcome(found, version));
         let to = if let Some(missing) = self.offer(&from).await? {
             self.write(missing).await?;
@@ -93,7 +97,9 @@ pub async fn roll_back(fleet: &Fleet, machine: &Machine) -> Result<String> {
     fleet
         .restart(machine, boot, async || until_healthy(fleet, machine, needs_node, has_booted).await)
         .await?;
-    Ok(running().await?.version)
+    let after = running().await?;
+    failed::remember(fleet, &after).await;
+    Ok(after.version)
 }
 
 /// Waits after a reboot until there is an outcome.
@@ -104,7 +110,10 @@ async fn wait(
 ) -> Result<String> {
     let look = async || {
         let found = ask::<Upgrade>(&fleet.target, machine, Verb::Upgrade).await.ok();
-        if let Some(outcome) = found.as_ref().and_then(&outcome) {
+        if let Some(found) = &found
+            && let Some(outcome) = outcome(found)
+        {
+            failed::remember(fleet, found).await;
             return ControlFlow::Break(outcome);
         }
         let status = match found {
