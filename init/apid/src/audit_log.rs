@@ -5,6 +5,8 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, SyncSender};
 use std::time::Duration;
 
@@ -29,6 +31,8 @@ const DENIALS: &str = "denials";
 pub(super) struct AuditLog {
     directory: PathBuf,
     writer: SyncSender<(&'static str, AuditEntry, oneshot::Sender<()>)>,
+    /// Lines that are not on the disk, or not yet.
+    unwritten: Arc<AtomicU64>,
 }
 
 pub(super) fn entry(client: &Client, request: &str, details: &str) -> AuditEntry {
@@ -47,16 +51,18 @@ pub(super) fn entry(client: &Client, request: &str, details: &str) -> AuditEntry
 impl AuditLog {
     pub(super) fn start(directory: PathBuf) -> Self {
         let (writer, lines) = mpsc::sync_channel::<(&str, AuditEntry, oneshot::Sender<()>)>(QUEUE_MAX);
-        let files = directory.clone();
+        let unwritten = Arc::new(AtomicU64::new(0));
+        let (files, pending) = (directory.clone(), Arc::clone(&unwritten));
         std::thread::spawn(move || {
             for (name, entry, done) in lines {
-                if let Err(error) = append(&files.join(name), &entry) {
-                    tracing::warn!(%error, ?entry, "writing the audit log");
+                match append(&files.join(name), &entry) {
+                    Ok(()) => drop(pending.fetch_sub(1, Ordering::SeqCst)),
+                    Err(error) => tracing::warn!(%error, ?entry, "writing the audit log"),
                 }
                 let _ = done.send(());
             }
         });
-        Self { directory, writer }
+        Self { directory, writer, unwritten }
     }
 
     pub(super) async fn begin(&self, entry: &AuditEntry) {
@@ -73,11 +79,16 @@ impl AuditLog {
 
     async fn write(&self, name: &'static str, entry: AuditEntry) {
         let (done, written) = oneshot::channel();
+        self.unwritten.fetch_add(1, Ordering::SeqCst);
         if self.writer.try_send((name, entry.clone(), done)).is_err()
             || timeout(WRITE_WITHIN, written).await.is_err()
         {
             tracing::warn!(?entry, "the disk is too slow for the audit log");
         }
+    }
+
+    pub(super) fn unwritten(&self) -> u64 {
+        self.unwritten.load(Ordering::SeqCst)
     }
 
     pub(super) fn directory(&self) -> PathBuf {
@@ -121,6 +132,16 @@ pub(super) fn read(directory: &Path) -> io::Result<Vec<AuditEntry>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn lines_that_cannot_be_written_are_counted() {
+        let directory = tempfile::tempdir().unwrap();
+        for (path, unwritten) in [(directory.path().to_owned(), 0), (directory.path().join("absent"), 1)] {
+            let log = AuditLog::start(path);
+            log.begin(&entry(&Client::default(), "reboot", "")).await;
+            assert_eq!(log.unwritten(), unwritten);
+        }
+    }
 
     #[test]
     fn entries_survive_a_torn_line_and_a_rotation() {

@@ -112,7 +112,8 @@ impl Api {
             Verb::Sbom => self.read_file(|host| std::fs::read(host.path(paths::SBOM))).await.map(Bytes::from),
             Verb::AuditLog => {
                 let directory = self.audit_log.directory();
-                document(&AuditLog { entries: self.read_file(move |_| audit_log::read(&directory)).await? })
+                let entries = self.read_file(move |_| audit_log::read(&directory)).await?;
+                document(&AuditLog { entries, unwritten: self.audit_log.unwritten() })
             }
             Verb::Probe => {
                 document(&self.inspect.ask::<Probes>(&AgentRequest::Probe(from_body(body)?)).await?)

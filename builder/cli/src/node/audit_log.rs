@@ -31,8 +31,14 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         return show::json(&args.target, &args.target.load()?, &request, shorten);
     }
     show::table(&args.target, context, &request, &HEAD, |log: &AuditLog| {
-        log.entries.iter().skip(skipped(log)).map(row).collect()
+        log.entries.iter().skip(skipped(log)).map(row).chain(gap(log)).collect()
     })
+}
+
+fn gap(log: &AuditLog) -> Option<Vec<Cell>> {
+    let outcome = Cell::new(format!("{} lines are missing", log.unwritten), Severity::Bad);
+    let row = vec!["".into(), "".into(), "".into(), "".into(), outcome, "slipway logs apid has them".into()];
+    (log.unwritten > 0).then_some(row)
 }
 
 fn row(AuditEntry { time, client, role, address, request, details, outcome, .. }: &AuditEntry) -> Vec<Cell> {

@@ -7,6 +7,9 @@ wire! {
     pub struct AuditLog {
         /// Oldest first
         pub entries: Vec<AuditEntry>,
+        /// Lines that a full or slow disk has not taken since apid started. The log of apid has them
+        #[serde(default)]
+        pub unwritten: u64,
     }
 
     #[derive(Eq)]
