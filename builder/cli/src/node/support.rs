@@ -33,7 +33,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let support = Support {
         directory: &directory,
         target: &target,
-        api: args.target.find_kubernetes().unwrap_or_default(),
+        api: args.target.find_kubernetes().and_then(|api| api.context("there is no kubeconfig")),
         connect_timeout: args.target.connect_timeout(),
         progress: &context.progress,
     };

@@ -40,7 +40,8 @@ struct Parts {
 pub struct Support<'a> {
     pub directory: &'a Path,
     pub target: &'a Target,
-    pub api: Option<Kubernetes>,
+    /// Or why there is no client.
+    pub api: Result<Kubernetes>,
     pub connect_timeout: Duration,
     pub progress: &'a Progress,
 }
@@ -54,8 +55,8 @@ impl Support<'_> {
         }));
         let task = self.progress.task("collect", "Kubernetes", Amount::Unknown);
         let outcome = match &self.api {
-            Some(api) => objects::collect(api, &mut known, &mut objects).await,
-            None => Err(anyhow!("there is no kubeconfig")),
+            Ok(api) => objects::collect(api, &mut known, &mut objects).await,
+            Err(error) => Err(anyhow!("{error:#}")),
         };
         objects.missing.extend(outcome.err().map(|error| format!("{error:#}")));
         task.finish(Outcome::Done(String::new()));
