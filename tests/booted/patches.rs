@@ -14,7 +14,7 @@ use crate::upgrade::{add_broken_service, copy_checkout, text};
 use crate::{feeds, shared};
 
 const WORKER: &str = "[[machine]]\nname = 'w1'\nrole = 'worker'\naddress = '10.77.0.11'\n";
-const UPDATES: &str = "out/single/single.update out/worker/worker.update";
+const UPDATES: &str = "out/upgrade/single/single.update out/upgrade/worker/worker.update";
 const POD: &str = "create deployment web --image slipway.local/http-echo:1 --replicas 4";
 
 struct Scene {
@@ -112,11 +112,11 @@ fn fixes(scene: &Scene) -> Result<()> {
     has(&found, &["openssl", FIX, "CVE-2099-2", "s1"])?;
     has(&found, &["2 that a rebuild fixes, 2 that need a newer Slipway, 1 without a fix"])?;
     has(&scene.expect(1, "lock", &[])?, &["no valid signature"])?;
-    let renewed = scene.expect(0, "lock --archive-key mirror.asc", &[])?;
-    for words in [["linux: ", FIX], ["openssl: ", FIX], ["etcd keeps its version", "GOPROXY"]] {
+    let renewed = scene.expect(3, "lock --archive-key mirror.asc", &[])?;
+    for words in [["linux: ", FIX], ["openssl: ", FIX], ["etcd is not renewed", "GOPROXY"]] {
         has(&renewed, &words)?;
     }
-    has(&scene.expect(0, "lock --archive-key mirror.asc", &[])?, &["0 changed, 5 not renewed"])?;
+    has(&scene.expect(3, "lock --archive-key mirror.asc", &[])?, &["0 changed, 5 not renewed"])?;
     let rehearsed = scene.expect(0, "upgrade --all --build --rehearse --dry-run", &[])?;
     has(&rehearsed, &["the rehearsal has upgraded 2 machines"])?;
     has(&scene.night(0, UPDATES, [3600, 7200])?, &["the window is closed"])?;
@@ -139,8 +139,11 @@ fn two_nights(scene: &Scene) -> Result<()> {
     scene.expect(0, "build single --artifact update --out bad", &[])?;
     add_broken_service(&checkout, "worker", 1)?;
     scene.expect(0, "build worker --artifact update --out bad --root checkout", &[])?;
-    let updates = UPDATES.replace("out/", "bad/");
+    let updates = UPDATES.replace("out/upgrade/", "bad/");
     has(&scene.night(1, &updates, [-60, 3600])?, &["w1", "went back to"])?;
+    let lease =
+        scene.cluster.kubectl(&["get", "lease", "slipway-upgrade", "-n", "kube-system", "-o", "yaml"])?;
+    has(&lease, &["slipway-failed-versions", env!("CARGO_PKG_VERSION")])?;
     let boots = || anyhow::Ok(scene.cluster.console("w1")?.matches("machine: started").count());
     let before = boots()?;
     has(&scene.night(1, &updates, [-60, 3600])?, &["has failed or was rolled back before"])?;

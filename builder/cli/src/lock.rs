@@ -5,11 +5,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use fleet::cluster::directory::PLAN;
-use images::lock::own::{self, Change};
+use images::lock::own::{self, Change, Report};
 use images::lock::renew::{Renewed, renew};
 use images::lock::{Lock, LockedPackage};
 
 use crate::Context;
+use crate::context::Exit;
+
+/// The lock is written, but something is not renewed that `--keep` does not name.
+const EXIT_PARTLY: u8 = 3;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -39,12 +43,18 @@ fn of_cluster(cluster: &Path, args: &Args, context: &Context) -> Result<()> {
         "{name} has no {PLAN}: name the directory that slipway cluster new made"
     );
     let report = own::renew(context.build(context.options())?, cluster, &args.keep, &args.archive_keys)?;
+    print(&report, cluster, context);
+    ensure!(report.kept.keys().all(|name| args.keep.contains(name)), Exit(EXIT_PARTLY));
+    Ok(())
+}
+
+fn print(report: &Report, cluster: &Path, context: &Context) {
     if context.json {
         println!(
             "{}",
             serde_json::json!({ "event": "result", "changed": report.changed, "kept": report.kept })
         );
-        return Ok(());
+        return;
     }
     for Change { name, from, to } in &report.changed {
         match (from.is_empty(), to.is_empty()) {
@@ -53,15 +63,14 @@ fn of_cluster(cluster: &Path, args: &Args, context: &Context) -> Result<()> {
             _ => println!("{name}: {from} -> {to}"),
         }
     }
-    report.kept.iter().for_each(|(name, why)| println!("{name} keeps its version: {why}"));
+    report.kept.iter().for_each(|(name, why)| println!("{name} is not renewed: {why}"));
     let (changed, kept) = (report.changed.len(), report.kept.len());
     let next = if changed > 0 {
-        format!(". Next: slipway upgrade --all --build --cluster {name}")
+        format!(". Next: slipway upgrade --all --build --cluster {}", cluster.display())
     } else {
         String::new()
     };
     println!("{}: {changed} changed, {kept} not renewed{next}", cluster.join(own::FILE).display());
-    Ok(())
 }
 
 /// Prints the packages that changed.

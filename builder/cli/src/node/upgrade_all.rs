@@ -38,10 +38,12 @@ pub(super) fn run(bundles: Vec<Bundle>, args: &Args, target: &TargetArgs, contex
         "an upgrade of all machines needs the Kubernetes API: repair it first, or upgrade single machines with --node"
     );
     let (building, cluster) = (&args.building, target.directory()?);
+    let minor = runtime.block_on(building.minor(&fleet))?;
+    let minor = minor.as_deref();
     let updates =
-        Updates::new(if building.build { building.build(&cluster, &fleet, context)? } else { bundles })?;
+        Updates::new(if building.build { building.build(&cluster, minor, context)? } else { bundles })?;
     if building.rehearse {
-        building.rehearse(&cluster, &fleet, &updates, context)?;
+        building.rehearse(&cluster, &fleet, (&updates, minor), context)?;
     }
     if args.dry_run {
         if args.window.is_some() {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use fleet::cluster::{Plan, directory, keys};
 use fleet::kubernetes::Kubernetes;
 use fleet::node::Target;
@@ -17,7 +17,7 @@ use images::make::{Order, make};
 
 use super::runtime;
 use crate::lab::Rehearsal;
-use crate::{Context, OUT, build, freshness};
+use crate::{Context, build, freshness};
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Building")]
@@ -26,7 +26,7 @@ pub struct BuildArgs {
     #[arg(long, requires = "all", conflicts_with_all = ["bundles", "status"])]
     pub build: bool,
     /// Directory for the updates
-    #[arg(long, value_name = "DIR", default_value = OUT, requires = "build")]
+    #[arg(long, value_name = "DIR", default_value = "out/upgrade", requires = "build")]
     out: PathBuf,
     /// Key that signs the updates. Default: ~/.config/slipway/keys/config.key
     #[arg(long, value_name = "FILE", requires = "build")]
@@ -40,11 +40,26 @@ pub struct BuildArgs {
 }
 
 impl BuildArgs {
-    pub(super) fn build(&self, cluster: &Path, fleet: &Fleet, context: &Context) -> Result<Vec<Bundle>> {
+    /// The newest minor version of Kubernetes among the Nodes, if anything is built.
+    pub(super) async fn minor(&self, fleet: &Fleet) -> Result<Option<String>> {
+        if !self.build && !self.rehearse {
+            return Ok(None);
+        }
+        let versions =
+            fleet.observe(None).await?.into_iter().filter_map(|machine| machine.system.ok()?.kubernetes);
+        Ok(versions.max().map(|version| format!("{}.{}", version.major, version.minor)))
+    }
+
+    pub(super) fn build(
+        &self,
+        cluster: &Path,
+        minor: Option<&str>,
+        context: &Context,
+    ) -> Result<Vec<Bundle>> {
         let plan = directory::read_plan(cluster, &context.catalog()?)?;
         let signer = Some(Arc::new(keys::load_signing_key(self.key.as_deref())?));
         let order = Order { signer, ..order(&plan, Medium::Update, &self.out)? };
-        let mut build = prepare(&plan, fleet, context)?;
+        let mut build = prepare(&plan, minor, context)?;
         own::apply(&mut build, cluster)?;
         freshness::forget(&order)?;
         make(&Arc::new(build), &order, &|_| ())?;
@@ -59,7 +74,7 @@ impl BuildArgs {
         &self,
         cluster: &Path,
         real: &Fleet,
-        updates: &Updates,
+        (updates, minor): (&Updates, Option<&str>),
         context: &Context,
     ) -> Result<()> {
         let images = self.rehearse_from.clone().unwrap_or_else(|| self.out.join("rehearsal"));
@@ -67,7 +82,7 @@ impl BuildArgs {
             let plan = directory::read_plan(cluster, &context.catalog()?)?;
             let order =
                 Order { components: Rehearsal::components()?, ..order(&plan, Medium::Disk, &images)? };
-            make(&Arc::new(prepare(&plan, real, context)?), &order, &|_| ())?;
+            make(&Arc::new(prepare(&plan, minor, context)?), &order, &|_| ())?;
         }
         let upgraded = Rehearsal { cluster, images, key: self.key.as_deref() }.run(context, |lab, site| {
             let mut target = Target::load(lab, None, &[], site)?;
@@ -80,9 +95,12 @@ impl BuildArgs {
             })?;
             Ok(report.done.len())
         });
-        context.progress.note(&match upgraded
-            .context("the rehearsal has failed, so the cluster is unchanged")?
-        {
+        let upgraded = upgraded.context("the rehearsal has failed, so the cluster is unchanged")?;
+        ensure!(
+            upgraded > 0 || self.rehearse_from.is_none(),
+            "the images of --rehearse-from have the new system already, so nothing was rehearsed: name older ones"
+        );
+        context.progress.note(&match upgraded {
             0 => {
                 "the lab has come up with the new system. It had no older one: name one with --rehearse-from"
                     .to_owned()
@@ -105,12 +123,11 @@ fn order(plan: &Plan, medium: Medium, out: &Path) -> Result<Order> {
     })
 }
 
-/// With the cluster's settings, and the newest minor version of Kubernetes among its Nodes.
-fn prepare(plan: &Plan, fleet: &Fleet, context: &Context) -> Result<BuildContext> {
+/// With the cluster's settings, and this minor version of Kubernetes.
+fn prepare(plan: &Plan, minor: Option<&str>, context: &Context) -> Result<BuildContext> {
     let mut build = context.build(context.options())?;
-    let machines = runtime()?.block_on(fleet.observe(None))?;
-    if let Some(version) = machines.into_iter().filter_map(|machine| machine.system.ok()?.kubernetes).max() {
-        build.profiles.use_kubernetes(&format!("{}.{}", version.major, version.minor))?;
+    if let Some(minor) = minor {
+        build.profiles.use_kubernetes(minor)?;
     }
     build::add_settings(&mut build.profiles, plan)?;
     Ok(build)

@@ -186,9 +186,11 @@ fn a_clusters_lock_renews_what_it_can_and_belongs_to_one_version_of_slipway() {
     let printed = |more: &[&str]| String::from_utf8(renew(more).stdout).unwrap();
     assert!(refused(renew(&["--keep", "kernal"])).contains("one, two"));
     assert!(printed(&["--keep", "one"]).contains("0 changed, 2 not renewed"));
+    assert_eq!(renew(&["--keep", "one"]).status.code(), Some(3));
+    succeeded(renew(&["--keep", "one,two"]));
     let text = printed(&[]);
     assert!(text.contains("libc6: 2.41-12 -> 2.41-13"), "{text}");
-    assert!(text.contains("two keeps its version: there is no package clang"), "{text}");
+    assert!(text.contains("two is not renewed: there is no package clang"), "{text}");
     let libc = |file: &str| {
         let lock = Lock::load(&fixture.root().join("mine").join(file)).unwrap();
         assert!(lock.suites.values().all(|suite| !suite.earlier.is_empty()));
