@@ -21,6 +21,7 @@ mod integrity;
 mod known_settings;
 mod life;
 mod links;
+mod lost_nodes;
 mod machines;
 mod network_boot;
 mod other_host;
@@ -90,6 +91,7 @@ fn main() -> ExitCode {
             api::trials(),
             web::trials(),
             ha::trials(),
+            lost_nodes::trials(),
             rolling_upgrade::trials(),
             life::trials(),
             changes::trials(),

@@ -1,6 +1,7 @@
 //! Helpers for tests on booted machines, which are in `booted/`.
 
 pub mod api;
+pub mod application;
 pub mod browser;
 pub mod cli;
 pub mod cluster;

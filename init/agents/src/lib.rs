@@ -7,10 +7,12 @@ pub mod debug;
 pub mod devices;
 pub mod enrol;
 pub mod etcd;
+pub mod failover;
 pub mod firewall;
 pub mod guest;
 pub(crate) mod health;
 pub mod host_name;
+pub(crate) mod icmp;
 pub mod inspect;
 pub mod keepalived;
 pub mod kernel_settings;
@@ -18,6 +20,7 @@ pub mod kubelet;
 pub mod logind;
 pub mod machine;
 pub mod network;
+pub(crate) mod node_client;
 pub mod pki;
 pub mod pod_address;
 pub mod power;
@@ -25,6 +28,7 @@ pub mod probe;
 pub mod probed;
 pub mod pstore;
 pub(crate) mod restart;
+pub mod runc;
 pub mod service_config;
 pub(crate) mod socket;
 pub mod storage;
@@ -46,6 +50,7 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
         "disks" => Some(|| Ok(storage::serve()?)),
         "enrol" => Some(|| Ok(enrol::run()?)),
         "etcd" => Some(|| Ok(etcd::run()?)),
+        "failover" => Some(|| Ok(failover::run()?)),
         "firewall" => Some(|| firewall::run()),
         "host-name" => Some(|| Ok(host_name::run()?)),
         "inspect" => Some(|| Ok(inspect::run()?)),

@@ -12,6 +12,11 @@ pub const STEADY_FOR: Duration = Duration::from_secs(10);
 /// A new system replaces every program.
 pub const STEADY_AFTER_UPGRADE: Duration = Duration::from_secs(30);
 
+/// Tells Kubernetes that a Node's machine is off, so that all its pods may run elsewhere.
+pub const OUT_OF_SERVICE_TAINT: &str = "node.kubernetes.io/out-of-service";
+/// The annotation of a Node that loses this taint when it is Ready again. It names the operator.
+pub const OUT_OF_SERVICE_MARK: &str = "slipway-out-of-service";
+
 /// The time for which all services have been ready without a restart.
 #[derive(Debug, Default)]
 pub struct Streak {

@@ -25,6 +25,8 @@ pub const ENROLLED: &str = "/run/slipway/enrol/machine.slipway";
 pub const ENROLLED_DISK: &str = "/run/slipway/enrol/disk.json";
 /// The D-Bus socket on which the kubelet learns about a shutdown.
 pub const LOGIND: &str = "/run/slipway/logind/socket";
+/// Exists during a shutdown: the uptime in milliseconds until which containers go on.
+pub const PODS_STOP_AT: &str = "/run/slipway/logind/pods-stop-at";
 /// The kubelet's identity.
 pub const KUBELET_STATE: &str = "/state/kubelet";
 /// The MAC address of the NIC that the machine uses.

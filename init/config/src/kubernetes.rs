@@ -43,6 +43,10 @@ pub struct Kubernetes {
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = false))]
     pub kube_proxy: Included,
+    /// `false` leaves [lost nodes](failover.md) to Kubernetes and its default timeouts, for slow or unreliable links.
+    #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = false))]
+    pub fast_failover: Included,
     /// Login with the tokens of an OpenID Connect server: see [settings.md](settings.md#login-by-oidc).
     #[serde(skip_serializing_if = "is_default")]
     pub oidc: Option<Oidc>,
@@ -100,7 +104,7 @@ impl From<VxlanPort> for u16 {
     }
 }
 
-/// Whether machines have a part of Kubernetes that others can replace.
+/// Whether machines have a part that is on by default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]

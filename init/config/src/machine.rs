@@ -500,6 +500,13 @@ impl Machine {
 }
 
 impl Cluster {
+    /// With one node, no other could take over.
+    #[must_use]
+    pub fn has_fast_failover(&self) -> bool {
+        self.kubernetes.fast_failover.0
+            && self.machines.iter().filter(|machine| machine.is_node()).count() > 1
+    }
+
     pub fn machine(&self, name: &MachineName) -> Option<&Machine> {
         self.machines.iter().find(|machine| machine.name == *name)
     }

@@ -1,11 +1,20 @@
-//! The send queue of a TCP connection.
+//! The send queue of a TCP connection, and raw TCP sockets.
 #![allow(unsafe_code)]
 
 use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd};
 use std::time::Duration;
 
-use rustix::net::sockopt;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, ipproto, socket_with, sockopt};
+
+/// Opens a socket that sends whole TCP segments from an address of this machine. The type only lends its methods.
+pub fn open_raw(from: Ipv4Addr) -> io::Result<UdpSocket> {
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket = socket_with(AddressFamily::INET, SocketType::RAW, flags, Some(ipproto::TCP))?;
+    bind(&socket, &SocketAddrV4::new(from, 0))?;
+    Ok(socket.into())
+}
 
 /// Bytes that were written to `socket` and not acknowledged by the other end.
 pub fn unconfirmed(socket: impl AsFd) -> io::Result<u64> {

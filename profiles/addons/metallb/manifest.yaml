@@ -155,7 +155,17 @@ metadata: { name: speaker, namespace: metallb-system, labels: { app: metallb, co
 spec:
   selector: { matchLabels: { app: metallb, component: speaker } }
   template:
-    metadata: { labels: { app: metallb, component: speaker } }
+    metadata:
+      labels: { app: metallb, component: speaker }
+      annotations:
+        # Here and not in a ConfigMap, so that a change restarts the speakers. MetalLB needs all fields. Only the
+        # first two differ from its defaults; the cluster agent resets them without fast failover.
+        slipway-memberlist: >-
+          { "ProbeInterval": "300ms", "ProbeTimeout": "150ms", "IndirectChecks": 3, "RetransmitMult": 4,
+          "SuspicionMult": 4, "SuspicionMaxTimeoutMult": 6, "AwarenessMaxMultiplier": 8, "GossipNodes": 3,
+          "GossipInterval": "200ms", "GossipToTheDeadTime": "30s", "GossipVerifyIncoming": true,
+          "GossipVerifyOutgoing": true, "EnableCompression": true, "TCPTimeout": "10s", "PushPullInterval": "30s",
+          "QueueCheckInterval": "30s", "HandoffQueueDepth": 1024, "UDPBufferSize": 1400 }
     spec:
       serviceAccountName: speaker
       priorityClassName: system-node-critical
@@ -189,7 +199,14 @@ spec:
             - { name: excludel2, mountPath: /etc/metallb, readOnly: true }
       volumes:
         - { name: memberlist, secret: { secretName: memberlist } }
-        - { name: excludel2, configMap: { name: metallb-excludel2 } }
+        - name: excludel2
+          projected:
+            sources:
+              - configMap: { name: metallb-excludel2 }
+              - downwardAPI:
+                  items:
+                    - path: memberlist/config.json
+                      fieldRef: { fieldPath: "metadata.annotations['slipway-memberlist']" }
 ---
 apiVersion: metallb.io/v1beta1
 kind: IPAddressPool

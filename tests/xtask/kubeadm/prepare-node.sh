@@ -8,6 +8,6 @@ cat >/etc/cni/net.d/10-bridge.conflist <<END
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [{"type": "bridge", "isDefaultGateway": true,
   "ipam": {"type": "host-local", "ranges": [[{"subnet": "10.244.$own.0/24"}]]}}]}
 END
-for other in 31 32 33 41; do
+for other in 31 32 33 41 42; do
     [ $other = "$own" ] || printf '[Route]\nDestination=10.244.%s.0/24\nGateway=10.77.0.%s\n' $other $other
 done >>/etc/systemd/network/lab.network

@@ -20,6 +20,7 @@ mod force;
 mod logs;
 mod mounts;
 mod network;
+mod out_of_service;
 mod power;
 pub(super) mod preview;
 mod print;
@@ -121,6 +122,8 @@ pub enum Verb {
     Reboot(power::RebootArgs),
     /// Shut machines down.
     Shutdown(power::Args),
+    /// Declare a machine as switched off, so that all its pods run elsewhere, also those of StatefulSets.
+    OutOfService(out_of_service::Args),
     /// Return a machine to the state before its first config.
     Reset(reset::Args),
     /// Upgrade machines. A machine that is not healthy afterwards rolls back by itself.
@@ -157,6 +160,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<()> {
         Verb::Etcd(args) => etcd::run(&args, context),
         Verb::Reboot(args) => power::run_reboot(&args, context),
         Verb::Shutdown(args) => power::run(&args, node_api::Verb::Shutdown, context),
+        Verb::OutOfService(args) => out_of_service::run(&args, context),
         Verb::Reset(args) => reset::run(&args, context),
         Verb::Upgrade(args) => upgrade::run(&args, context),
         Verb::Rollback(args) => upgrade::roll_back(&args, context),

@@ -1,6 +1,6 @@
 //! Moves the pods of a Node to others before its machine reboots, as `kubectl drain` does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
@@ -8,7 +8,7 @@ use hyper::StatusCode;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::kubernetes::objects::{self, List, Node};
+use crate::kubernetes::objects::{self, List, Node, Workload};
 use crate::kubernetes::{Kubernetes, KubernetesError};
 
 /// Set on Nodes that an upgrade has cordoned. Others stay as their operator left them.
@@ -19,6 +19,8 @@ const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// For a Node to become Ready after the reboot of its machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// How long the last ready pod of several waits for another one.
+const SIBLING_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_secs(2);
 /// In the answer to evictions that can never succeed. Its status is 500, as for failures that pass.
 const TWO_BUDGETS: &str = "more than one PodDisruptionBudget";
@@ -53,16 +55,17 @@ async fn drain_within(api: &Kubernetes, node: &str, limit: Duration, poll: Durat
             json!({ "metadata": { "annotations": { CORDONED: "yes" } }, "spec": { "unschedulable": true } });
         api.merge(&path(node), &patch).await.context("cordoning the Node")?;
     }
-    let list = async || {
-        let list = api.read(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await;
-        list.map(|list| movable(&list))
-    };
+    let list = async || pods_of(api, node).await;
     let (started, mut pods) = (Instant::now(), list().await?);
     // The replacement of a pod that tolerates the cordon may come back to this Node.
     let first: BTreeSet<String> = pods.iter().map(|pod| pod.uid.clone()).collect();
     while !pods.is_empty() {
-        let mut waiting = Vec::new();
+        let (mut waiting, mut spare) = (Vec::new(), BTreeMap::new());
         for pod in pods {
+            if started.elapsed() < SIBLING_TIMEOUT && !take_spare(api, &pod, &mut spare).await {
+                waiting.push(format!("{}: no other pod of its kind is ready", pod.name));
+                continue;
+            }
             waiting.extend(evict(api, &pod).await?.map(|why| format!("{}: {why}", pod.name)));
         }
         if started.elapsed() > limit {
@@ -82,6 +85,29 @@ struct Pod {
     name: String,
     uid: String,
     is_stopping: bool,
+    /// The path of its ReplicaSet or StatefulSet, while the pod is ready.
+    serves_for: Option<String>,
+}
+
+async fn pods_of(api: &Kubernetes, node: &str) -> Result<Vec<Pod>> {
+    Ok(movable(&api.read(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await?))
+}
+
+/// The names of the pods that could run elsewhere.
+pub(super) async fn movable_pods(api: &Kubernetes, node: &str) -> Result<Vec<String>> {
+    Ok(pods_of(api, node).await?.into_iter().map(|pod| pod.name).collect())
+}
+
+/// Whether another pod serves when this one is evicted, or none is to be expected. Most workloads have no disruption budget.
+async fn take_spare(api: &Kubernetes, pod: &Pod, spare: &mut BTreeMap<String, u64>) -> bool {
+    let Some(owner) = pod.serves_for.as_ref().filter(|_| !pod.is_stopping) else { return true };
+    if !spare.contains_key(owner) {
+        // The owner may be gone.
+        let Ok(Workload { spec, status, .. }) = api.read_once(owner).await else { return true };
+        let has_several = spec.replicas.is_some_and(|replicas| replicas > 1);
+        spare.insert(owner.clone(), if has_several { status.ready_replicas.saturating_sub(1) } else { 1 });
+    }
+    spare.get_mut(owner).is_some_and(|count| count.checked_sub(1).map(|left| *count = left).is_some())
 }
 
 /// Returns why the pod still runs. Fails if it cannot be evicted.
@@ -116,7 +142,13 @@ fn movable(list: &List<objects::Pod>) -> Vec<Pod> {
         let stays = metadata.owner_references.iter().any(|owner| owner.kind == "DaemonSet")
             || metadata.annotations.contains_key("kubernetes.io/config.mirror")
             || matches!(status.phase.as_str(), "Succeeded" | "Failed");
+        let is_ready = status.conditions.iter().any(|it| it.kind == "Ready" && it.status == "True");
+        let mut owners = metadata.owner_references.iter().filter(|_| is_ready);
+        let owner = owners.find(|owner| matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet"));
         (!stays).then(|| Pod {
+            serves_for: owner.map(|objects::Owner { kind, name, .. }| {
+                format!("/apis/apps/v1/namespaces/{}/{}s/{name}", metadata.namespace, kind.to_lowercase())
+            }),
             name: format!("{}/{}", metadata.namespace, metadata.name),
             uid: metadata.uid.clone(),
             is_stopping: metadata.deletion_timestamp.is_some(),
@@ -173,6 +205,27 @@ mod tests {
         pod
     }
 
+    #[tokio::test]
+    async fn the_last_ready_pod_of_several_waits() {
+        for (wanted, ready, expected) in
+            [(2, 2, [true, false]), (2, 1, [false; 2]), (3, 3, [true; 2]), (1, 1, [true, false])]
+        {
+            let owner = json!({ "spec": { "replicas": wanted }, "status": { "readyReplicas": ready } });
+            let api = fake::api(move |_| Reply::ok(owner.clone()));
+            let pod = Pod {
+                name: String::new(),
+                uid: String::new(),
+                is_stopping: false,
+                serves_for: Some("/web".into()),
+            };
+            let mut spare = BTreeMap::new();
+            assert_eq!(
+                [take_spare(&api, &pod, &mut spare).await, take_spare(&api, &pod, &mut spare).await],
+                expected
+            );
+        }
+    }
+
     #[test]
     fn pods_that_no_other_node_can_run_stay() {
         let list = json!({ "items": [
@@ -182,8 +235,10 @@ mod tests {
             pod("static", json!({ "annotations": { "kubernetes.io/config.mirror": "x" } })),
             { "metadata": { "name": "job" }, "status": { "phase": "Succeeded" } },
         ]});
-        let web = Pod { name: "shop/web".to_owned(), uid: String::new(), is_stopping: false };
-        let old = Pod { name: "shop/old".to_owned(), uid: String::new(), is_stopping: true };
+        let web =
+            Pod { name: "shop/web".to_owned(), uid: String::new(), is_stopping: false, serves_for: None };
+        let old =
+            Pod { name: "shop/old".to_owned(), uid: String::new(), is_stopping: true, serves_for: None };
         assert_eq!(movable(&objects::of(&list)), [web, old]);
     }
 

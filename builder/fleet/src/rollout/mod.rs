@@ -11,6 +11,7 @@ pub mod fleet;
 pub(crate) mod lock;
 pub mod machine;
 mod observe;
+pub mod out_of_service;
 pub mod plan;
 pub mod reboot;
 #[cfg(test)]

@@ -88,6 +88,15 @@ fn insert_text(text: &str, settings: &Map<String, Value>) -> Option<Value> {
     Some(Value::String(result))
 }
 
+/// Gives the speakers of MetalLB their default timeouts.
+pub(super) fn slow_down(object: &mut Value) {
+    if let Some(Value::String(text)) =
+        object.pointer_mut("/spec/template/metadata/annotations/slipway-memberlist")
+    {
+        *text = text.replace("\"300ms\"", "\"1s\"").replace("\"150ms\"", "\"500ms\"");
+    }
+}
+
 /// Unpacks the operator's objects.
 pub(super) fn unpack(manifests: &Manifests) -> Result<Vec<Value>, String> {
     let failed = |error: &dyn std::fmt::Display| format!("unpacking `manifests`: {error}");

@@ -62,14 +62,14 @@ pub enum ApiError {
 }
 
 #[derive(Debug)]
-pub(super) struct Api {
+pub(crate) struct Api {
     sender: SendRequest<Full<Bytes>>,
 }
 
 impl Api {
     /// Opens a connection with the agent's current certificate, if the API server is ready. Before, it refuses every
     /// request, because it has not read its permissions yet.
-    pub(super) async fn connect() -> Result<Self, ApiError> {
+    pub(crate) async fn connect() -> Result<Self, ApiError> {
         let pki = |name: &str| PathBuf::from(paths::PKI).join(name);
         let identity = Identity::load(&pki("cluster-agent.crt"), &pki("cluster-agent.key"))?;
         let config = client_config(&pki("kubernetes-ca.crt"), Some(identity))?;
@@ -98,12 +98,12 @@ impl Api {
         Ok(Self { sender })
     }
 
-    pub(super) async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ApiError> {
+    pub(crate) async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ApiError> {
         self.request(Method::GET, path, None, JSON).await
     }
 
     /// Gets an object, if it exists.
-    pub(super) async fn find<T: DeserializeOwned>(&mut self, path: &str) -> Result<Option<T>, ApiError> {
+    pub(crate) async fn find<T: DeserializeOwned>(&mut self, path: &str) -> Result<Option<T>, ApiError> {
         existing(self.get(path).await)
     }
 
@@ -120,12 +120,27 @@ impl Api {
 
     /// Gets the metadata of all objects in a collection, however many they are.
     pub(super) async fn list_metadata(&mut self, collection: &str) -> Result<Vec<Metadata>, ApiError> {
+        let items = self.pages::<Found>(collection, PAGE, METADATA).await?;
+        Ok(items.into_iter().map(|item| item.metadata).collect())
+    }
+
+    /// Gets all objects in a collection.
+    pub(crate) async fn list<T: DeserializeOwned>(&mut self, collection: &str) -> Result<Vec<T>, ApiError> {
+        self.pages(collection, PAGE / 5, JSON).await
+    }
+
+    async fn pages<T: DeserializeOwned>(
+        &mut self,
+        collection: &str,
+        limit: u32,
+        accept: &str,
+    ) -> Result<Vec<T>, ApiError> {
         let (mut items, mut page) = (Vec::new(), String::new());
         let separator = if collection.contains('?') { '&' } else { '?' };
         loop {
-            let list =
-                self.get_metadata(&format!("{collection}{separator}limit={PAGE}&continue={page}")).await?;
-            items.extend(list.items.into_iter().map(|item| item.metadata));
+            let path = format!("{collection}{separator}limit={limit}&continue={page}");
+            let list: List<T> = self.request(Method::GET, &path, None, accept).await?;
+            items.extend(list.items);
             page = list.metadata.next_page;
             if page.is_empty() {
                 return Ok(items);
@@ -186,8 +201,14 @@ impl Api {
     }
 
     /// Applies a merge patch to an existing object.
-    pub(super) async fn merge(&mut self, path: &str, patch: &Value) -> Result<(), ApiError> {
+    pub(crate) async fn merge(&mut self, path: &str, patch: &Value) -> Result<(), ApiError> {
         let body = ("application/merge-patch+json", patch);
+        self.request::<IgnoredAny>(Method::PATCH, path, Some(body), JSON).await.map(drop)
+    }
+
+    /// Applies a strategic merge patch, which keeps the other items of lists.
+    pub(crate) async fn merge_lists(&mut self, path: &str, patch: &Value) -> Result<(), ApiError> {
+        let body = ("application/strategic-merge-patch+json", patch);
         self.request::<IgnoredAny>(Method::PATCH, path, Some(body), JSON).await.map(drop)
     }
 
@@ -201,7 +222,7 @@ impl Api {
     }
 
     /// Deletes the object with this UID and its dependents, but no other one of its name.
-    pub(super) async fn delete_exactly(&mut self, path: &str, uid: &str) -> Result<(), ApiError> {
+    pub(crate) async fn delete_exactly(&mut self, path: &str, uid: &str) -> Result<(), ApiError> {
         let options = json!({ "preconditions": { "uid": uid }, "propagationPolicy": "Background" });
         existing(self.request::<IgnoredAny>(Method::DELETE, path, Some((JSON, &options)), JSON).await)
             .map(drop)

@@ -5,7 +5,7 @@
 mod addons;
 mod applied;
 mod approval;
-mod client;
+pub(crate) mod client;
 mod discovery;
 mod dns_health;
 mod encryption;
@@ -17,7 +17,8 @@ mod joining;
 mod labels;
 mod nfs_policy;
 mod objects;
-mod replies;
+mod out_of_service;
+pub(crate) mod replies;
 mod task;
 mod wanted;
 

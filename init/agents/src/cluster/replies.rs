@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 
 #[derive(Debug, Default, Clone, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Metadata {
+pub(crate) struct Metadata {
     pub name: String,
     pub namespace: String,
     pub uid: String,
@@ -19,24 +19,40 @@ pub(super) struct Metadata {
     /// Of a list. Empty on its last page.
     #[serde(rename = "continue")]
     pub next_page: String,
+    pub owner_references: Vec<Owner>,
+    pub deletion_timestamp: Option<String>,
+}
+
+impl Metadata {
+    /// The kind of object that replaces this one.
+    pub(crate) fn controller(&self) -> Option<&str> {
+        self.owner_references.iter().find(|owner| owner.controller).map(|owner| owner.kind.as_str())
+    }
 }
 
 #[derive(Debug, Default, Clone, Deserialize)]
 #[serde(default)]
-pub(super) struct ManagedFields {
+pub(crate) struct Owner {
+    pub kind: String,
+    pub controller: bool,
+}
+
+#[derive(Debug, Default, Clone, Deserialize)]
+#[serde(default)]
+pub(crate) struct ManagedFields {
     pub manager: String,
 }
 
 /// An object of any kind.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Found {
+pub(crate) struct Found {
     pub metadata: Metadata,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(bound = "T: Deserialize<'de>")]
-pub(super) struct List<T> {
+pub(crate) struct List<T> {
     #[serde(default)]
     pub metadata: Metadata,
     #[serde(deserialize_with = "or_empty")]

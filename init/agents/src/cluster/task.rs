@@ -20,7 +20,7 @@ use super::extras::Extras;
 use super::joining::Joining;
 use super::labels::{Correction, corrections, taint_patch};
 use super::objects::{self, Object};
-use super::{dns_health, encryption, extension};
+use super::{dns_health, encryption, extension, out_of_service};
 use crate::machine::{self, MachineError};
 use node_common::files;
 use node_common::notify::Notifier;
@@ -235,6 +235,7 @@ impl<'a> Upkeep<'a> {
 
     async fn correct_nodes(&mut self, api: &mut Api) -> Result<(), ApiError> {
         let nodes = api.list_metadata("/api/v1/nodes").await?;
+        out_of_service::clear(api, &nodes).await?;
         for correction in corrections(&self.config.cluster, self.config.header.serial, &nodes) {
             match self.correct(api, &correction).await {
                 // Another client changed or deleted the Node. The next poll tries again.

@@ -8,6 +8,8 @@ use machine_config::link::Traffic;
 use machine_config::machine::{Cluster, Machine};
 use machine_config::{Part, PlainConfig};
 
+use crate::keepalived::tickle;
+
 /// Replaces only this table: kube-proxy, flannel and the CNI plugins have their own. Traffic of pods is forwarded, so
 /// it does not pass the hook `input`.
 const START: &str = "\
@@ -55,6 +57,7 @@ pub(super) fn rules(config: &PlainConfig) -> String {
         let balancers = addresses(cluster.with_part(Part::Lb));
         rules.push(format!("tcp dport {{ {}, 8404 }} accept comment \"haproxy\"", cluster.endpoint.port));
         rules.push(format!("ip saddr {balancers} ip protocol 112 accept comment \"VRRP\""));
+        rules.push(format!("ip saddr {balancers} udp dport {} accept comment \"connections\"", tickle::PORT));
     }
     if has(Part::Etcd) {
         let members = addresses(cluster.with_part(Part::Etcd));

@@ -50,7 +50,11 @@ pub(crate) fn explain(service: &str) -> Vec<String> {
 }
 
 pub(crate) fn reboot(reason: String) -> Outcome<()> {
-    ask(&Request::Do(Order::Shutdown { kind: ShutdownKind::Reboot, reason, now: false })).map(drop)
+    order(Order::Shutdown { kind: ShutdownKind::Reboot, reason, now: false })
+}
+
+pub(crate) fn order(order: Order) -> Outcome<()> {
+    ask(&Request::Do(order)).map(drop)
 }
 
 fn ask(request: &Request) -> Outcome<Answer> {

@@ -1,40 +1,19 @@
-//! Asks the Kubernetes API about this machine's Node, with the kubelet's certificate.
+//! Asks the Kubernetes API about this machine's Node.
 
-use std::path::Path;
-use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use node_api::health::{self, Condition};
 use node_common::control::message::ServiceView;
-use node_common::{files, paths};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::{Outcome, uptime};
-use crate::probe::{self, ProbeSpec};
-use crate::service_config::NODE_PAIR;
+use crate::node_client;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// A request of the node API may be waiting.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-const KUBECONFIG_BYTES_MAX: u64 = 64 * 1024;
-
-#[derive(Deserialize)]
-struct Kubeconfig {
-    clusters: [NamedCluster; 1],
-}
-
-#[derive(Deserialize)]
-struct NamedCluster {
-    cluster: Cluster,
-}
-
-#[derive(Deserialize)]
-struct Cluster {
-    server: String,
-}
 
 #[derive(Deserialize)]
 struct Node {
@@ -81,18 +60,6 @@ fn check_ready(machine: &str) -> Outcome<()> {
 }
 
 fn get<T: DeserializeOwned>(path: &str) -> Outcome<T> {
-    let failed = |error: &dyn std::fmt::Display| format!("asking the Kubernetes API about the Node: {error}");
-    let kubeconfig = files::read(&Path::new(paths::KUBERNETES).join("node.conf"), KUBECONFIG_BYTES_MAX);
-    let kubeconfig = kubeconfig.map_err(|error| failed(&error))?;
-    let Kubeconfig { clusters: [NamedCluster { cluster }] } =
-        serde_json::from_slice(&kubeconfig).map_err(|error| failed(&error))?;
-    let (url, ca) = (format!("{}{path}", cluster.server), format!("{}/kubernetes-ca.crt", paths::PKI));
-    let words = ["https", &url, "--ca", &ca, "--cert", NODE_PAIR, "--key", NODE_PAIR].map(str::to_owned);
-    let spec = ProbeSpec::parse(&words).map_err(|error| failed(&error))?;
-    let (sender, receiver) = mpsc::channel();
-    // Resolving a name has no timeout of its own.
-    let request = move || drop(sender.send(probe::fetch(&spec)));
-    thread::Builder::new().spawn(request).map_err(|error| failed(&error))?;
-    let body = receiver.recv_timeout(ANSWER_WITHIN).map_err(|_| failed(&"no answer in time"))?;
-    serde_json::from_slice(&body.map_err(|error| failed(&error))?).map_err(|error| failed(&error))
+    let outcome = node_client::request("GET", path, ANSWER_WITHIN);
+    outcome.map_err(|error| format!("asking the Kubernetes API about the Node: {error}"))
 }

@@ -4,7 +4,6 @@ mod capture;
 mod console;
 mod dns;
 mod filter;
-mod icmp;
 mod links;
 mod probe;
 mod read;

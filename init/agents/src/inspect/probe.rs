@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use node_api::inspect::{Check, Fault, ProbeResult};
 use node_api::limits::CHECKS_MAX;
 
-use super::icmp::{self, Answer, Echo, Pace};
 use super::{dns, links, tls};
+use crate::icmp::{self, Answer, Echo, Pace};
 
 /// They find a loss of 10 % in 98 of 100 runs.
 const PINGS: usize = 40;

@@ -7,6 +7,8 @@ use crate::probe::ProbeSpec;
 
 /// The highest priority that does not claim the address for one machine. A high priority shortens the takeover.
 const PRIORITY: usize = 254;
+/// Largest list of peers.
+pub(super) const PEERS_MAX: u64 = 4096;
 /// The number of arguments before the probe.
 const OPTIONS: usize = 4;
 

@@ -17,8 +17,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::address::{self, AddressError};
-use super::listening;
-use super::settings::{Settings, configuration};
+use super::settings::{PEERS_MAX, Settings, configuration};
+use super::{listening, tickle};
 use crate::probe;
 
 const PROGRAM: &str = "/usr/sbin/keepalived";
@@ -27,8 +27,6 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
 const FAILURES: u32 = 2;
 /// For giving the address up in order. PID 1 waits longer.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// Largest list of peers.
-const PEERS_MAX: u64 = 4096;
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeepalivedError {
@@ -78,6 +76,10 @@ async fn serve(settings: &Settings, netlink: &Handle) -> Result<(), KeepalivedEr
     fs::write(settings.health(), "0").map_err(io("writing the machine's health"))?;
     let watched = settings.clone();
     thread::spawn(move || watch(&watched));
+    let shared = settings.clone();
+    thread::spawn(move || {
+        tickle::serve(&shared).inspect_err(|error| tracing::warn!(%error, "sharing connections"))
+    });
     // Before keepalived has the address.
     let mut stop = signal(SignalKind::terminate()).map_err(io("listening for SIGTERM"))?;
     let mut reload = signal(SignalKind::hangup()).map_err(io("listening for SIGHUP"))?;

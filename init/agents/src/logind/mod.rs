@@ -3,6 +3,7 @@
 
 mod bus;
 mod lock;
+mod pods;
 mod task;
 
 pub use task::{LogindError, run};

@@ -10,8 +10,8 @@ use tokio::net::UnixListener;
 use tokio::sync::oneshot;
 use zbus::connection::Connection;
 
-use super::bus;
 use super::lock::Locks;
+use super::{bus, pods};
 use node_common::control::CONTROL;
 use node_common::control::client::{ControlError, Line};
 use node_common::control::message::{Answer, Request};
@@ -52,11 +52,14 @@ async fn serve() -> Result<(), LogindError> {
     }
     let clients: Vec<Connection> =
         std::mem::take(&mut *clients.lock().unwrap_or_else(PoisonError::into_inner));
+    // Without a kubelet, nothing stops pods in order.
+    let pods = if clients.is_empty() { Vec::new() } else { pods::hold() };
     for client in &clients {
         if let Err(error) = bus::announce_shutdown(client).await {
             tracing::warn!(%error, "announcing the shutdown to a client");
         }
     }
+    let _ = tokio::task::spawn_blocking(move || pods::delete(&pods)).await;
     locks.all_released().await;
     tracing::info!("all locks are released");
     pid1.say(&Request::ReadyForShutdown).map_err(LogindError::Control)

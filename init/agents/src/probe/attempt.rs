@@ -18,8 +18,8 @@ use node_tls::{Identity, TlsError, client_config};
 const STEP: Duration = Duration::from_secs(2);
 /// Enough for the status line.
 const ANSWER_MAX: usize = 1024;
-/// Of a document. A Node lists 50 of its images.
-const DOCUMENT_MAX: u64 = 1024 * 1024;
+/// Of a document, such as a page of pods.
+const DOCUMENT_MAX: u64 = 2 * 1024 * 1024;
 /// Programs have up to 100 MB, and system calls are slow in a lab.
 const READ_AT_ONCE: usize = 256 * 1024;
 
@@ -56,14 +56,14 @@ pub(crate) fn run(spec: &ProbeSpec) -> Result<(), ProbeError> {
 }
 
 /// Returns the document of an HTTPS probe.
-pub(crate) fn fetch(spec: &ProbeSpec) -> Result<Vec<u8>, ProbeError> {
+pub(crate) fn fetch(method: &str, spec: &ProbeSpec) -> Result<Vec<u8>, ProbeError> {
     let ProbeSpec::Https { urls, tls } = spec else { return Ok(Vec::new()) };
     let Some(url) = urls.first() else { return Ok(Vec::new()) };
     let target = format!("{}:{}{}", url.host, url.port, url.path);
     let (mut stream, mut answer) = (connect_tls(url, tls)?, Vec::new());
     // With HTTP/1.0, the body is not sent in chunks.
     let text =
-        format!("GET {} HTTP/1.0\r\nHost: {}\r\nUser-Agent: slipway-probe\r\n\r\n", url.path, url.host);
+        format!("{method} {} HTTP/1.0\r\nHost: {}\r\nUser-Agent: slipway-probe\r\n\r\n", url.path, url.host);
     stream.write_all(text.as_bytes()).map_err(|source| io_error("writing to", &target, source))?;
     let reading = stream.take(DOCUMENT_MAX).read_to_end(&mut answer);
     reading.map_err(|source| io_error("reading from", &target, source))?;

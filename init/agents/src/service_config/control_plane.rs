@@ -66,6 +66,15 @@ pub(super) fn render(config: &MachineConfig, plane: &ControlPlaneConfig, out: &m
     out.program(config, "kube-apiserver", &apiserver(config));
     out.program(config, "kube-controller-manager", &controller_manager(config));
     out.program(config, "kube-scheduler", &scheduler_flags(config));
+    match config.cluster.has_fast_failover() {
+        true => out.args("failover", &[]),
+        false => out.off("failover"),
+    }
+}
+
+/// Followers ask this often whether the leader has left. The usual 2 s would be most of an outage.
+fn retry_period(config: &MachineConfig) -> Option<&'static str> {
+    (config.cluster.has_fast_failover() && !is_alone(config)).then_some("400ms")
 }
 
 /// Leader election and spreading clients need a second control plane.
@@ -241,7 +250,7 @@ fn apiserver(config: &MachineConfig) -> Vec<String> {
 fn controller_manager(config: &MachineConfig) -> Vec<String> {
     let cluster = &config.cluster;
     let conf = kubernetes("controller-manager.conf");
-    vec![
+    let mut flags = vec![
         format!("--kubeconfig={conf}"),
         format!("--authentication-kubeconfig={conf}"),
         format!("--authorization-kubeconfig={conf}"),
@@ -269,7 +278,13 @@ fn controller_manager(config: &MachineConfig) -> Vec<String> {
         // It requests a token per controller at its start: at the default of 20 requests per second, new nodes wait.
         "--kube-api-qps=100".to_owned(),
         "--kube-api-burst=200".to_owned(),
-    ]
+    ];
+    if let Some(period) = retry_period(config) {
+        flags.push(format!("--leader-elect-retry-period={period}"));
+        // The scheduler does that by default.
+        flags.push("--feature-gates=ControllerManagerReleaseLeaderElectionLockOnExit=true".to_owned());
+    }
+    flags
 }
 
 fn scheduler_flags(config: &MachineConfig) -> Vec<String> {
@@ -292,7 +307,7 @@ fn scheduler(config: &MachineConfig) -> Value {
         "apiVersion": "kubescheduler.config.k8s.io/v1",
         "kind": "KubeSchedulerConfiguration",
         "clientConnection": { "kubeconfig": kubernetes("scheduler.conf") },
-        "leaderElection": { "leaderElect": !is_alone(config) },
+        "leaderElection": { "leaderElect": !is_alone(config), "retryPeriod": retry_period(config).unwrap_or("2s") },
         "enableProfiling": false,
         // Saves the memory of followers.
         "delayCacheUntilActive": !is_alone(config),

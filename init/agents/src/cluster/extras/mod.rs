@@ -49,6 +49,9 @@ pub(super) struct Extras {
 impl Extras {
     pub(super) fn new(config: &MachineConfig, plane: &ControlPlaneConfig) -> Self {
         let (mut addons, mut problems) = addons::objects(&plane.addons);
+        if !config.cluster.has_fast_failover() {
+            addons.iter_mut().for_each(addons::slow_down);
+        }
         if plane.addons.contains_key(nfs_policy::ADDON) {
             addons.extend(nfs_policy::objects(config));
         }

@@ -47,6 +47,7 @@ pub(super) fn for_upgraders() -> Vec<Object> {
         { "apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list", "patch"] },
         { "apiGroups": [""], "resources": ["pods"], "verbs": ["list"] },
         { "apiGroups": [""], "resources": ["pods/eviction"], "verbs": ["create"] },
+        { "apiGroups": ["apps"], "resources": ["replicasets", "statefulsets"], "verbs": ["get"] },
     ]);
     let leases = |verbs: &[&str]| json!({ "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs });
     let mut lock = leases(&["get", "patch"]);

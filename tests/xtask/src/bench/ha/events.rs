@@ -1,11 +1,14 @@
 //! The failures to measure, and the commands that cause them.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use e2e::wait;
+use jiff::Timestamp;
 use serde_json::Value;
 
 use super::endpoint::Endpoint;
@@ -30,7 +33,7 @@ const fn event(
     Event { name, title, goal, cause }
 }
 
-pub static EVENTS: [Event; 15] = [
+pub static EVENTS: [Event; 25] = [
     event("nothing", "nothing happens", None, |_| Ok(())),
     event("cp-killed", "control plane loses power", Some(0.3), |lab| lab.machine("kill", "cp1")),
     event("cp-paused", "control plane hangs", Some(3.0), |lab| lab.fault(&["cp2", "pause"])),
@@ -72,7 +75,50 @@ pub static EVENTS: [Event; 15] = [
     event("all-killed", "all machines lose power and start again", Some(30.0), |lab| {
         lab.machines("")?.iter().try_for_each(|name| lab.machine("power-cycle", name))
     }),
+    event("worker-killed", "worker loses power", None, |lab| lab.machine("kill", "w1")),
+    event("worker-paused", "worker hangs", None, |lab| lab.fault(&["w2", "pause"])),
+    event("worker-rebooted", "worker reboots in order", None, |lab| lab.reboot("w1")),
+    event("worker-drained", "worker is drained and reboots", None, |lab| {
+        lab.touch("w2");
+        lab.kubectl("drain w2 --ignore-daemonsets --delete-emptydir-data")?;
+        lab.reboot("w2")?;
+        sleep(Duration::from_secs(15));
+        lab.kubectl("uncordon w2")
+    }),
+    event("worker-busy", "all CPUs of a worker are busy", None, |lab| {
+        let node = r#"{"spec":{"nodeName":"w1","containers":[{"name":"spin","image":"slipway.local/http-echo:1","args":["spin"],"resources":{"requests":{"cpu":"500m"}}}]}}"#;
+        lab.kubectl(&format!("run spin --image none --overrides {node}"))?;
+        lab.kubectl("wait pod/spin --for condition=Ready --timeout 60s")?;
+        sleep(LONG);
+        lab.kubectl("delete pod spin")
+    }),
+    event("announcer-killed", "worker with an address of MetalLB loses power", None, |lab| {
+        lab.machine("kill", &lab.announcer()?)
+    }),
+    event("leaders-killed", "leading controllers lose power", None, |lab| {
+        lab.machine("kill", &lab.gather_leaders()?)
+    }),
+    event("leaders-stopped", "leading controllers stop in order", None, |lab| {
+        let leader = lab.gather_leaders()?;
+        lab.touch(&leader);
+        LEADERS.iter().try_for_each(|service| lab.service(&["stop", service], &leader))?;
+        sleep(Duration::from_secs(20));
+        LEADERS.iter().try_for_each(|service| lab.service(&["start", service], &leader))
+    }),
+    event("cp-cut-off", "control plane reaches only etcd", None, |lab| {
+        lab.touch("cp3");
+        lab.partition("cp3/cp1,cp2,lb1,lb2,w1,w2").map(|()| sleep(LONG))
+    }),
+    event("api-away", "no load balancer serves for 70 s", None, |lab| {
+        ["lb1", "lb2"].iter().try_for_each(|name| lab.fault(&[name, "cut"]))?;
+        sleep(LONG);
+        lab.repair()
+    }),
 ];
+
+/// Longer than Kubernetes waits for a node.
+const LONG: Duration = Duration::from_secs(70);
+pub const LEADERS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
 /// For three machines that share the address, where each one is control plane and etcd member.
 pub static EVENTS_OF_THREE: [Event; 10] = [
@@ -102,9 +148,68 @@ pub static EVENTS_OF_THREE: [Event; 10] = [
 #[derive(Debug)]
 pub struct Lab {
     pub name: String,
+    /// The machines that an event has broken, and when it broke the first.
+    broken: RefCell<(BTreeSet<String>, Option<Timestamp>)>,
 }
 
 impl Lab {
+    pub fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), broken: RefCell::default() }
+    }
+
+    fn touch(&self, machine: &str) {
+        let (machines, since) = &mut *self.broken.borrow_mut();
+        machines.insert(machine.to_owned());
+        since.get_or_insert_with(Timestamp::now);
+    }
+
+    pub fn take_broken(&self) -> (BTreeSet<String>, Option<Timestamp>) {
+        self.broken.take()
+    }
+
+    pub fn kubectl(&self, words: &str) -> Result<()> {
+        let words: Vec<&str> = words.split(' ').collect();
+        quiet(&mut slipway(&[&["lab", "kubectl", &self.name, "--"], &words[..]].concat())?)
+    }
+
+    fn reboot(&self, machine: &str) -> Result<()> {
+        self.touch(machine);
+        quiet(&mut slipway(&["reboot", "--node", &format!("{}/{machine}", self.name)])?)
+    }
+
+    /// The machine that leads, and since when.
+    pub fn leader(&self, service: &str) -> Result<(String, Timestamp)> {
+        let lease = self
+            .endpoint()?
+            .get(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{service}"))?;
+        let text = |field: &str| lease["spec"][field].as_str().unwrap_or_default();
+        let (machine, _) =
+            text("holderIdentity").split_once('_').with_context(|| format!("{service} has no leader"))?;
+        Ok((machine.to_owned(), text("acquireTime").parse()?))
+    }
+
+    /// Restarts schedulers until the machine of the leading controller manager also has the leading scheduler.
+    fn gather_leaders(&self) -> Result<String> {
+        wait::until("one machine has both leaders", super::RECOVERY_TIMEOUT, || {
+            let ((wanted, _), (other, _)) = (self.leader(LEADERS[0])?, self.leader(LEADERS[1])?);
+            if wanted != other {
+                self.service(&["restart", LEADERS[1]], &other)?;
+                sleep(Duration::from_secs(10));
+                bail!("{other} has the scheduler");
+            }
+            Ok(wanted)
+        })
+    }
+
+    /// The worker that answers for the application's address.
+    pub fn announcer(&self) -> Result<String> {
+        let status = self.status()?;
+        let mut forwards = status["forwards"].as_array().into_iter().flatten();
+        let forward = forwards.find(|forward| forward.to_string().contains(super::application::ADDRESS));
+        let machine = forward.and_then(|forward| forward["machine"].as_str()).map(str::to_owned);
+        machine.context("no machine has the application's address")
+    }
+
     pub fn status(&self) -> Result<Value> {
         json_of(&["lab", "status", &self.name])
     }
@@ -157,12 +262,14 @@ impl Lab {
     }
 
     pub fn machine(&self, order: &str, machine: &str) -> Result<()> {
+        self.touch(machine);
         quiet(&mut slipway(&["lab", "machine", order, &format!("{}/{machine}", self.name)])?)
     }
 
     /// `args` are a machine and its fault.
     fn fault(&self, args: &[&str]) -> Result<()> {
         let (machine, fault) = args.split_first().context("no machine")?;
+        self.touch(machine);
         let machine = format!("{}/{machine}", self.name);
         quiet(&mut slipway(&[&["lab", "fault", &machine], fault].concat())?)
     }

@@ -1,5 +1,6 @@
 //! `cargo xtask bench ha`: breaks a highly available cluster in every way, and measures how long its clients notice.
 
+pub(super) mod application;
 pub(super) mod endpoint;
 pub(super) mod events;
 mod gap;
@@ -8,6 +9,7 @@ mod page;
 mod workload;
 
 use std::fs;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -15,7 +17,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::images::{Driver, ROLES, build_images};
-use crate::run::{build_slipway_for_tests, loud, slipway, target_dir};
+use crate::repro::make_empty;
+use crate::run::{build_slipway_for_tests, loud, quiet, slipway, target_dir};
+use application::{COLUMNS, Figures, Observer};
 use events::{EVENTS, EVENTS_OF_THREE, Event, Lab};
 use gap::{Gap, Request};
 use load::{Load, Series};
@@ -31,8 +35,14 @@ const PAGE: &str = "bench-ha.html";
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Only events with this text in their name. Default: all
-    filter: Option<String>,
+    /// Only events with one of these texts in their name. Default: all
+    filters: Vec<String>,
+    /// Measure each event this many times
+    #[arg(long, default_value_t = 1)]
+    runs: usize,
+    /// Cause events in a random order for this time, with this number as the seed
+    #[arg(long, value_name = "MINUTES", conflicts_with = "runs")]
+    random: Option<u64>,
     /// Measure three machines for everything. Default: ten machines
     #[arg(long)]
     three: bool,
@@ -57,6 +67,7 @@ pub(super) struct Outcome {
     pub clients: Vec<Noticed>,
     /// The longest outage while broken machines returned.
     repair: Duration,
+    pub application: Option<Figures>,
 }
 
 #[derive(Debug)]
@@ -70,24 +81,41 @@ pub(super) struct Noticed {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let (topology, roles, all) = match args.three {
-        true => ("three", &["single"][..], &EVENTS_OF_THREE[..]),
-        false => ("ha", &ROLES[..], &EVENTS[..]),
+    let with_metallb = include_str!("../../../../../profiles/examples/ha.toml").replace(
+        "metrics-server = true",
+        &format!("metallb = {{ addresses = ['{}/32'] }}", application::ADDRESS),
+    );
+    let (description, roles, all) = match args.three {
+        true => (
+            include_str!("../../../../../profiles/examples/three.toml"),
+            &["single"][..],
+            &EVENTS_OF_THREE[..],
+        ),
+        false => (with_metallb.as_str(), &ROLES[..], &EVENTS[..]),
     };
     let chosen =
-        |event: &&Event| args.filter.as_ref().is_none_or(|filter| event.name.contains(filter.as_str()));
+        |event: &&Event| args.filters.is_empty() || args.filters.iter().any(|text| event.name.contains(text));
     let events: Vec<&'static Event> = all.iter().filter(chosen).collect();
     let names: Vec<&str> = all.iter().map(|event| event.name).collect();
     ensure!(!events.is_empty(), "no such event; there are {}", names.join(", "));
     build_slipway_for_tests()?;
-    let lab = Lab { name: args.lab.clone().unwrap_or_else(|| "bench-ha".to_owned()) };
+    let lab = Lab::new(args.lab.as_deref().unwrap_or("bench-ha"));
     if args.lab.is_none() {
         build_images(&[Driver::Uml], roles)?;
-        let up = ["lab", "up", &lab.name, "--topology", topology, "--driver", "uml", "--timeout", "900"];
+        let work = target_dir().join("bench-ha");
+        make_empty(&work)?;
+        let [file, cluster] =
+            ["cluster.toml", "cluster"].map(|name| work.join(name).to_string_lossy().into_owned());
+        fs::write(&file, description).with_context(|| format!("writing {file}"))?;
+        quiet(&mut slipway(&["cluster", "new", &file, "--output", &cluster])?)?;
+        let up = ["lab", "up", &lab.name, "--cluster", &cluster, "--driver", "uml", "--timeout", "900"];
         loud(slipway(&up)?.stdout(std::io::stderr()))?;
     }
     let mut outcomes = Vec::new();
-    let measured = measure_all(&lab, &events, args.check, Lab::wait_for_etcd, &mut outcomes);
+    let measured = Observer::start(&lab, if args.three { 3 } else { 2 }, !args.three).and_then(|observer| {
+        let events = order(&events, args);
+        measure_all(&lab, events, args.check, (Lab::wait_for_etcd, Some(&observer)), &mut outcomes)
+    });
     let stopped = match args.lab {
         Some(_) => Ok(()),
         None => slipway(&["lab", "down", &lab.name])
@@ -101,17 +129,35 @@ pub fn run(args: &Args) -> Result<()> {
     } else {
         println!("{HEAD}");
         outcomes.iter().for_each(|outcome| println!("{}", outcome.row()));
+        println!("\n{:<48}  {}", "an application: medians, and all false alarms", COLUMNS.join("  "));
+        for event in events {
+            let runs = outcomes.iter().filter(|outcome| outcome.event.name == event.name);
+            let runs: Vec<Figures> = runs.filter_map(|outcome| outcome.application).collect();
+            println!("{:<48}{}  in {} runs", event.title, Figures::summary(&runs).cells(), runs.len());
+        }
     }
     eprintln!("plots: {}", path.display());
     measured.and(stopped)
 }
 
+fn order<'a>(events: &'a [&'static Event], args: &Args) -> Box<dyn Iterator<Item = &'static Event> + 'a> {
+    let Some(minutes) = args.random else { return Box::new(events.repeat(args.runs).into_iter()) };
+    let end = Instant::now() + Duration::from_mins(minutes);
+    let pick = move |number: u64| {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((minutes, number));
+        events[usize::try_from(hash >> 32).unwrap_or(0) % events.len()]
+    };
+    Box::new((0..).take_while(move |_| Instant::now() < end).map(pick))
+}
+
+type Settle = fn(&Lab) -> Result<()>;
+
 /// `settle` waits until the cluster can afford the next event.
 pub(super) fn measure_all(
     lab: &Lab,
-    events: &[&'static Event],
+    events: impl Iterator<Item = &'static Event>,
     check: bool,
-    settle: fn(&Lab) -> Result<()>,
+    (settle, observer): (Settle, Option<&Observer>),
     outcomes: &mut Vec<Outcome>,
 ) -> Result<()> {
     lab.wait_until_up()?;
@@ -124,9 +170,10 @@ pub(super) fn measure_all(
             .and_then(|()| wait_until_steady(lab, &load))
             .with_context(|| format!("preparing {}", event.name))?;
         let workload = check.then(|| history.start_workload(&endpoint, event.name)).transpose()?;
-        let outcome = measure(lab, &load, event)?;
+        let outcome = measure(lab, (&load, observer), event)?;
         workload.map_or(Ok(()), Workload::finish)?;
         eprintln!("{}", outcome.row());
+        outcome.application.iter().for_each(|figures| eprintln!("  application: {}", figures.json()));
         outcomes.push(outcome);
     }
     drop(load);
@@ -146,7 +193,12 @@ fn wait_until_steady(lab: &Lab, load: &Load) -> Result<()> {
     Ok(())
 }
 
-fn measure(lab: &Lab, load: &Load, event: &'static Event) -> Result<Outcome> {
+fn measure(
+    lab: &Lab,
+    (load, observer): (&Load, Option<&Observer>),
+    event: &'static Event,
+) -> Result<Outcome> {
+    let observation = observer.map(|observer| observer.begin(lab)).transpose()?;
     let from = load.now();
     let error = (event.cause)(lab).err().map(|error| format!("{error:#}"));
     if error.is_none() {
@@ -165,11 +217,14 @@ fn measure(lab: &Lab, load: &Load, event: &'static Event) -> Result<Outcome> {
         shown,
     };
     let clients = Series::ALL.map(noticed).into();
+    let observed = observer.zip(observation).filter(|_| error.is_none());
+    let application = observed.map(|(observer, observation)| observer.end(lab, observation)).transpose()?;
+    let to = load.now();
     lab.repair()?;
     lab.wait_until_up()?;
     let repaired = load.now();
     let gaps = Series::ALL.iter().map(|series| load.longest_gap(*series, to, repaired).length);
-    Ok(Outcome { event, error, clients, repair: gaps.max().unwrap_or_default() })
+    Ok(Outcome { event, error, clients, application, repair: gaps.max().unwrap_or_default() })
 }
 
 const HEAD: &str = "longest time without a success, in seconds       new read    write    kept read    write   repair     goal";
@@ -197,6 +252,7 @@ impl Outcome {
             "goal-seconds": self.event.goal,
             "error": self.error,
             "longest-gap": self.clients.iter().map(gap).collect::<serde_json::Map<_, _>>(),
+            "application": self.application.map(Figures::json),
             "repair-seconds": self.repair.as_secs_f64(),
         })
     }

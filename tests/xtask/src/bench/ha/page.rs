@@ -115,7 +115,13 @@ mod tests {
             shown: (10 * second, 20 * second),
         });
         let event = EVENTS.iter().find(|event| event.name == "lb-killed").unwrap();
-        let page = render(&[Outcome { event, error: None, clients: clients.into(), repair: second }]);
+        let page = render(&[Outcome {
+            application: None,
+            event,
+            error: None,
+            clients: clients.into(),
+            repair: second,
+        }]);
         assert_eq!(page.matches("<td class=late>6.0").count(), 4);
         assert_eq!(page.matches("<path class=ok d=\"M180.0").count(), 4);
         assert_eq!(page.matches("<path class=failed d=\"M450.0").count(), 4);

@@ -55,10 +55,10 @@ impl Debian {
     }
 
     /// Runs a script as root, and returns its output.
-    fn ssh(&self, lab: &Lab, machine: &str, script: &str) -> Result<String> {
+    fn ssh(&self, lab: &str, machine: &str, script: &str) -> Result<String> {
         let address =
             self.spec.machines.iter().find(|spec| spec.name == machine).context("no such machine")?.address;
-        let forward = self.labs.open(&lab.name.parse()?)?.forward(SocketAddrV4::new(address, 22))?;
+        let forward = self.labs.open(&lab.parse()?)?.forward(SocketAddrV4::new(address, 22))?;
         let mut ssh = Command::new("ssh");
         ssh.args(["-F", "none", "-i"]).arg(self.work.join("key")).args(["-p", &forward.port().to_string()]);
         // The port leads to a machine of this lab only.
@@ -87,12 +87,17 @@ impl Debian {
         self.labs.create(&spec)?;
         self.labs.launch(&spec.name, slipway(&["lab", "supervise"])?)?.detach()?;
         lab.wait_until_up()?;
+        let name = &lab.name;
         let prepare = |machine: &str| {
-            let script = match NODES.contains(&machine) {
+            let script = match is_node(machine) {
                 true => include_str!("../../../kubeadm/prepare-node.sh"),
                 false => include_str!("../../../kubeadm/prepare-lb.sh"),
             };
-            self.ssh(lab, machine, &format!("{script}\nfstrim / || true\nsystemd-run --on-active=1 poweroff"))
+            self.ssh(
+                name,
+                machine,
+                &format!("{script}\nfstrim / || true\nsystemd-run --on-active=1 poweroff"),
+            )
         };
         thread::scope(|scope| {
             let running: Vec<_> =
@@ -109,7 +114,7 @@ impl Debian {
 
     /// Writes the administrator's kubeconfig where `slipway lab up` would.
     fn write_kubeconfig(&self, lab: &Lab) -> Result<()> {
-        let text = self.ssh(lab, "cp1", &format!("{KUBECTL} config view --raw --output json"))?;
+        let text = self.ssh(&lab.name, "cp1", &format!("{KUBECTL} config view --raw --output json"))?;
         let mut config: Value = serde_json::from_str(&text).context("parsing kubeadm's kubeconfig")?;
         let cluster = &mut config["clusters"][0]["cluster"];
         cluster["server"] = json!(format!("https://{}", self.labs.open(&lab.name.parse()?)?.forward(API)?));
@@ -137,7 +142,7 @@ impl System for Debian {
             "echo '{config}' >kubeadm.yaml\nkubeadm init --config kubeadm.yaml --upload-certs {IGNORED}"
         );
         eprintln!("{}: kubeadm init after {} s", lab.name, power_on.elapsed().as_secs());
-        let printed = self.ssh(lab, "cp1", &init)?;
+        let printed = self.ssh(&lab.name, "cp1", &init)?;
         let option = |name: &str| {
             let value = printed.split_whitespace().skip_while(|word| *word != name).nth(1);
             value
@@ -152,10 +157,13 @@ impl System for Debian {
         let join_control_plane = format!("{join} --control-plane {}", option("--certificate-key")?);
         eprintln!("{}: kubeadm join after {} s", lab.name, power_on.elapsed().as_secs());
         thread::scope(|scope| {
-            let worker = scope.spawn(|| self.ssh(lab, "w1", &join));
+            let mut workers = self.spec.machines.iter().filter(|machine| machine.name.starts_with('w'));
+            let (name, join) = (&lab.name, &join);
+            let worker = scope
+                .spawn(move || workers.try_for_each(|worker| self.ssh(name, &worker.name, join).map(drop)));
             // etcd accepts one new member at a time.
-            self.ssh(lab, "cp2", &join_control_plane)?;
-            self.ssh(lab, "cp3", &join_control_plane)?;
+            self.ssh(&lab.name, "cp2", &join_control_plane)?;
+            self.ssh(&lab.name, "cp3", &join_control_plane)?;
             joined(worker)
         })?;
         self.write_kubeconfig(lab)?;
@@ -164,7 +172,7 @@ impl System for Debian {
 
     fn used_mib(&self, lab: &Lab, machine: &str) -> Result<u64> {
         let text = self.ssh(
-            lab,
+            &lab.name,
             machine,
             "awk '/^MemTotal/ { t = $2 } /^MemAvailable/ { print t - $2 }' /proc/meminfo",
         )?;
@@ -196,25 +204,29 @@ impl System for Debian {
         let all = "--endpoints 10.77.0.31:2379,10.77.0.32:2379,10.77.0.33:2379";
         let script =
             format!("{etcdctl} {all} move-leader $({etcdctl} member list | grep cp1 | cut -d , -f 1)");
-        self.ssh(lab, "cp1", &script).map(drop)
+        self.ssh(&lab.name, "cp1", &script).map(drop)
     }
 
     fn upgrade(&self, lab: &Lab) -> Result<()> {
         for node in NODES {
             eprintln!("{}: upgrading {node}", lab.name);
             let step = if node == "cp1" { format!("apply --yes {}", VERSIONS[1]) } else { "node".to_owned() };
-            self.ssh(lab, node, &format!("kubeadm upgrade {step} {IGNORED}"))?;
-            self.ssh(lab, "cp1", &format!("{KUBECTL} drain {node} --ignore-daemonsets --timeout 5m"))?;
-            self.ssh(lab, node, "systemctl restart kubelet")?;
-            self.ssh(lab, "cp1", &format!("{KUBECTL} uncordon {node}"))?;
+            self.ssh(&lab.name, node, &format!("kubeadm upgrade {step} {IGNORED}"))?;
+            self.ssh(&lab.name, "cp1", &format!("{KUBECTL} drain {node} --ignore-daemonsets --timeout 5m"))?;
+            self.ssh(&lab.name, node, "systemctl restart kubelet")?;
+            self.ssh(&lab.name, "cp1", &format!("{KUBECTL} uncordon {node}"))?;
         }
         Ok(())
     }
 }
 
+fn is_node(machine: &str) -> bool {
+    !machine.starts_with("lb")
+}
+
 /// The files of a machine's image.
 fn root(work: &Path, machine: &str) -> PathBuf {
-    work.join(if NODES.contains(&machine) { "node" } else { "lb" })
+    work.join(if is_node(machine) { "node" } else { "lb" })
 }
 
 fn joined<T>(thread: thread::ScopedJoinHandle<'_, Result<T>>) -> Result<T> {

@@ -61,7 +61,9 @@ fn write_pod_images(root: &Path) -> Result<()> {
         let output = kubeadm.args(["config", "images", "list", "--kubernetes-version", version]).output();
         names += &String::from_utf8_lossy(&output.context("starting kubeadm")?.stdout);
     }
-    let images: [(&str, &[&str], &str); 4] = [
+    names += "slipway.local/http-echo:1\n";
+    let images: [(&str, &[&str], &str); 5] = [
+        ("http-echo:", &["http-echo"], "/http-echo"),
         ("kube-", &["kubernetes-server", "nftables"], "kube-apiserver"),
         ("etcd:", &["etcd"], "etcd"),
         ("coredns:", &["coredns"], "/coredns"),

@@ -18,6 +18,7 @@ use e2e::wait;
 use lab::{LabDir, LabSpec};
 use serde_json::{Map, Value};
 
+use super::ha::application::Observer;
 use super::ha::events::{EVENTS, Lab};
 use super::ha::load::{Load, Series};
 use super::ha::{measure_all, seconds};
@@ -37,6 +38,9 @@ pub struct Args {
     /// Leave out the upgrades, which take half of the time
     #[arg(long)]
     no_upgrade: bool,
+    /// Add a second worker, and measure only what an application notices when the first one loses power
+    #[arg(long)]
+    lost_worker: bool,
     /// Keep the lab of a system that has failed
     #[arg(long)]
     keep: bool,
@@ -68,7 +72,7 @@ type Figures = Vec<(String, String)>;
 
 pub fn run(args: &Args) -> Result<()> {
     let work = target_dir().join("bench-kubeadm");
-    let ours = ours::Slipway::build(&work.join("slipway"))?;
+    let ours = ours::Slipway::build(&work.join("slipway"), args.lost_worker)?;
     let is_chosen = |name: &str| args.only.as_ref().is_none_or(|only| only == name);
     let debian = is_chosen("kubeadm")
         .then(|| debian::Debian::build(&work.join("debian"), ours.template()?))
@@ -83,7 +87,7 @@ pub fn run(args: &Args) -> Result<()> {
     let mut columns = Vec::new();
     let mut outcome = Ok(());
     for (name, system) in systems {
-        let lab = Lab { name: format!("bench-{name}") };
+        let lab = Lab::new(&format!("bench-{name}"));
         let mut figures = Figures::new();
         let measured = measure(system, &lab, args, &mut figures).with_context(|| format!("measuring {name}"));
         let is_kept = measured.is_err() && args.keep;
@@ -106,6 +110,18 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
     let power_on = system.start(lab)?;
     wait_until_ready(lab)?;
     add("first power-on to all nodes Ready, s", power_on.elapsed().as_secs().to_string());
+    if args.lost_worker {
+        let observer = Observer::start(lab, 2, false)?;
+        let observation = observer.begin(lab)?;
+        lab.machine("kill", "w1")?;
+        sleep(IDLE);
+        let [failed, last, ..] = observer.end(lab, observation)?.0.map(Option::unwrap_or_default);
+        add(
+            "a worker loses power: failed requests to a Service; the last one, s",
+            format!("{failed}; {last:.1}"),
+        );
+        return Ok(());
+    }
     sleep(IDLE);
     let status = lab.status()?;
     let directory = LabDir::at(Path::new(status["directory"].as_str().context("the lab has no directory")?));
@@ -120,10 +136,10 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
     add("TCP ports open to other hosts", ports::scan(lab, &spec, system.open_port())?);
 
     system.move_leader(lab)?;
-    let events: Vec<_> = EVENTS.iter().filter(|event| FAULTS.contains(&event.name)).collect();
+    let events = EVENTS.iter().filter(|event| FAULTS.contains(&event.name));
     let mut outcomes = Vec::new();
     // In these events, machines boot again, and are up only when their member of etcd works.
-    let measured = measure_all(lab, &events, false, |_| Ok(()), &mut outcomes);
+    let measured = measure_all(lab, events, false, (|_| Ok(()), None), &mut outcomes);
     for outcome in outcomes {
         let gaps: Vec<String> = outcome.clients.iter().map(|client| seconds(client.gap)).collect();
         add(&format!("outage: {}, s", outcome.event.title), outcome.error.unwrap_or(gaps.join(", ")));
@@ -150,7 +166,7 @@ fn wait_until_ready(lab: &Lab) -> Result<()> {
         let conditions = conditions.filter_map(|node| node["status"]["conditions"].as_array()).flatten();
         let ready =
             conditions.filter(|condition| condition["type"] == "Ready" && condition["status"] == "True");
-        ensure!(ready.count() == NODES.len(), "some are not");
+        ensure!(ready.count() >= NODES.len(), "some are not");
         Ok(())
     })
 }

@@ -23,13 +23,16 @@ pub struct Slipway {
 }
 
 impl Slipway {
-    pub fn build(work: &Path) -> Result<Self> {
+    pub fn build(work: &Path, has_second_worker: bool) -> Result<Self> {
         make_empty(work)?;
         let ours = Self { work: work.to_owned() };
         run(&["keys", "new", "--if-absent", "--no-passphrase"])?;
-        for (name, text) in
-            [("cluster", DESCRIPTION.to_owned()), ("changed", format!("{DESCRIPTION}{CHANGE}"))]
-        {
+        let description = if has_second_worker {
+            DESCRIPTION.replace("# With --lost-worker: ", "")
+        } else {
+            DESCRIPTION.to_owned()
+        };
+        for (name, text) in [("changed", format!("{description}{CHANGE}")), ("cluster", description)] {
             let file = ours.path(&format!("{name}.toml"));
             fs::write(&file, text).with_context(|| format!("writing {file}"))?;
             run(&["cluster", "new", &file, "--output", &ours.path(name)])?;
@@ -43,7 +46,7 @@ impl Slipway {
 
     /// The description of a lab with these machines, and the place of labs.
     pub fn template(&self) -> Result<(LabSpec, Labs)> {
-        let lab = Lab { name: "bench-template".to_owned() };
+        let lab = Lab::new("bench-template");
         self.start(&lab)?;
         let status = lab.status()?;
         let directory = Path::new(status["directory"].as_str().context("the lab has no directory")?);

@@ -6,14 +6,14 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// Of IP and ICMP.
-pub(super) const HEADERS: usize = 28;
+pub(crate) const HEADERS: usize = 28;
 const ECHO_REPLY: u8 = 0;
 const UNREACHABLE: u8 = 3;
 const ECHO_REQUEST: u8 = 8;
 const TIME_EXCEEDED: u8 = 11;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Echo {
+pub(crate) struct Echo {
     /// With headers.
     pub bytes: usize,
     pub ttl: u8,
@@ -26,14 +26,14 @@ impl Default for Echo {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     /// The host, or a router on the way.
     pub from: Ipv4Addr,
     pub took: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     /// Between two requests.
     pub interval: Duration,
     /// After the last one.
@@ -41,7 +41,7 @@ pub(super) struct Pace {
 }
 
 /// Returns the answers by the position of their request. Routers answer only if a request has a low TTL.
-pub(super) fn exchange(host: Ipv4Addr, echoes: &[Echo], pace: Pace) -> io::Result<BTreeMap<usize, Answer>> {
+pub(crate) fn exchange(host: Ipv4Addr, echoes: &[Echo], pace: Pace) -> io::Result<BTreeMap<usize, Answer>> {
     let socket = node_sys::icmp::open()?;
     // Otherwise the socket gets all ICMP messages of the machine, and may drop ours.
     if echoes.iter().all(|echo| echo.ttl == Echo::default().ttl) {
@@ -86,7 +86,7 @@ impl Exchange {
     }
 }
 
-fn request([id_high, id_low]: [u8; 2], number: u16, bytes: usize) -> Vec<u8> {
+pub(crate) fn request([id_high, id_low]: [u8; 2], number: u16, bytes: usize) -> Vec<u8> {
     let [high, low] = number.to_be_bytes();
     // The rest is zeros, which add nothing.
     let sum =
@@ -95,6 +95,12 @@ fn request([id_high, id_low]: [u8; 2], number: u16, bytes: usize) -> Vec<u8> {
     let mut message = vec![ECHO_REQUEST, 0, sum_high, sum_low, id_high, id_low, high, low];
     message.resize(bytes.saturating_sub(HEADERS) + message.len(), 0);
     message
+}
+
+/// The host that has answered a request itself.
+pub(crate) fn reply_from(packet: &[u8], id: [u8; 2]) -> Option<Ipv4Addr> {
+    let (from, _) = answer(packet, id)?;
+    (payload(packet)?.first() == Some(&ECHO_REPLY)).then_some(from)
 }
 
 /// The sender of a packet, and the number of the request that it answers.
@@ -129,6 +135,7 @@ mod tests {
         assert_eq!(answer(&reply, [0xff, 0xfe]), Some(([10, 0, 0, 2].into(), 7)));
         assert_eq!(answer(&expired, [0xff, 0xfe]), Some(([10, 0, 0, 1].into(), 7)));
         assert_eq!(answer(&reply, [1, 2]), None);
+        assert_eq!([&reply, &expired].map(|it| reply_from(it, [0xff, 0xfe]).is_some()), [true, false]);
         assert_eq!(answer(&[header(2), sent].concat(), [0xff, 0xfe]), None, "our own request, on loopback");
         assert!((0..expired.len()).all(|length| answer(&expired[..length], [0xff, 0xfe]).is_none()));
     }

@@ -1,0 +1,36 @@
+# A server and a client on each worker. The client asks DNS and the Service five times a second.
+apiVersion: apps/v1
+kind: Deployment
+metadata: { name: app }
+spec:
+  selector: { matchLabels: { app: app } }
+  template:
+    metadata: { labels: { app: app, watched: "" } }
+    spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm: { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: app } } }
+      containers: [{ name: app, image: slipway.local/http-echo:1, imagePullPolicy: Never }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: app }
+spec:
+  selector: { app: app }
+  ports: [{ port: 80, targetPort: 8080 }]
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: { name: watch }
+spec:
+  selector: { matchLabels: { app: watch } }
+  template:
+    metadata: { labels: { app: watch, watched: "" } }
+    spec:
+      containers:
+        - name: watch
+          image: slipway.local/http-echo:1
+          imagePullPolicy: Never
+          args: [watch, "http://app.default.svc.cluster.local."]
