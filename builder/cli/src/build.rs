@@ -28,9 +28,8 @@ pub struct Args {
     /// Also make this boot medium of each role, for real machines and VMs. Repeat for several
     #[arg(long = "artifact", value_name = "KIND", value_enum)]
     media: Vec<Medium>,
-    /// Minor version of Kubernetes in the images, such as `1.37`. Default: the one in the profiles
-    #[arg(long, value_name = "VERSION")]
-    kubernetes: Option<String>,
+    #[command(flatten)]
+    kubernetes: KubernetesArgs,
     /// Use the `kernel-arguments`, `guest-agents` and lock of the cluster in this directory
     #[arg(long, value_name = "DIR")]
     cluster: Option<PathBuf>,
@@ -54,10 +53,30 @@ pub struct Args {
     cold: bool,
 }
 
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct KubernetesArgs {
+    /// Minor version of Kubernetes in the images, such as `1.37`. Default: the one in the profiles
+    #[arg(long, value_name = "VERSION")]
+    kubernetes: Option<String>,
+    /// Only the servers get that version, and emulate the one before. Such an upgrade can be taken back without a loss
+    #[arg(long, requires = "kubernetes")]
+    emulate: bool,
+}
+
+impl KubernetesArgs {
+    pub(crate) fn apply(&self, profiles: &mut Profiles) -> anyhow::Result<()> {
+        match &self.kubernetes {
+            Some(minor) if self.emulate => profiles.emulate_before(minor),
+            Some(minor) => profiles.use_kubernetes(minor),
+            None => Ok(()),
+        }
+    }
+}
+
 impl Args {
     /// Whether `slipway lab up` would build the same.
     fn is_plain(&self) -> bool {
-        let has_settings = self.kubernetes.is_some() || self.cluster.is_some() || self.dev;
+        let has_settings = self.kubernetes.kubernetes.is_some() || self.cluster.is_some() || self.dev;
         let has_own_keys = self.trust_first || !self.trust_keys.is_empty();
         !has_settings && !has_own_keys && self.media.is_empty() && self.out == Path::new(OUT)
     }
@@ -90,9 +109,7 @@ pub fn run(mut args: Args, context: &Context) -> anyhow::Result<()> {
     };
     let options = Options { cold: args.cold, ..context.options() };
     let mut build = context.build(options)?;
-    if let Some(version) = &args.kubernetes {
-        build.profiles.use_kubernetes(version)?;
-    }
+    args.kubernetes.apply(&mut build.profiles)?;
     add_cluster(&mut build, args.cluster.as_deref(), context)?;
     if args.dev {
         build.profiles.compile_for_development();

@@ -14,9 +14,8 @@ pub struct Args {
     /// Role of the image. Default: the name of its directory
     #[arg(long)]
     role: Option<String>,
-    /// Version of Kubernetes that the image was built with, if it was given to `slipway build`
-    #[arg(long, value_name = "VERSION")]
-    kubernetes: Option<String>,
+    #[command(flatten)]
+    kubernetes: build::KubernetesArgs,
     /// Cluster that the image was built for, if it was given to `slipway build`
     #[arg(long, value_name = "DIR")]
     cluster: Option<PathBuf>,
@@ -37,9 +36,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
     };
     let trusted = if args.trust_first { Vec::new() } else { build::trusted(&args.trust_keys)? };
     let mut build = context.build(context.options())?;
-    if let Some(version) = &args.kubernetes {
-        build.profiles.use_kubernetes(version)?;
-    }
+    args.kubernetes.apply(&mut build.profiles)?;
     build::add_cluster(&mut build, args.cluster.as_deref(), context)?;
     images::verify::verify(&Arc::new(build), &file, &role, trusted)?;
     if context.json {

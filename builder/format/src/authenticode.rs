@@ -27,6 +27,30 @@ pub fn without_signature(program: &[u8]) -> Option<Vec<u8>> {
     Some(bare)
 }
 
+#[derive(Debug, PartialEq, Eq)]
+pub struct Signed<'a> {
+    /// The bytes whose digest is signed, if the program's sections have no gaps.
+    pub covered: [&'a [u8]; 3],
+    /// The first one, as PKCS #7.
+    pub signature: &'a [u8],
+}
+
+/// `None` unless a 64-bit program ends with its signatures.
+#[must_use]
+pub fn signed(program: &[u8]) -> Option<Signed<'_>> {
+    let header = usize::try_from(number(program, HEADER_AT)?).ok()?;
+    let field = |at: usize| usize::try_from(number(program, header.checked_add(at)?)?).ok();
+    let (start, length) = (field(SIGNATURES.start)?, field(SIGNATURES.start + 4)?);
+    let signatures = program.get(start..).filter(|signatures| signatures.len() == length)?;
+    let covered = [
+        program.get(..header + CHECKSUM.start)?,
+        program.get(header + CHECKSUM.end..header + SIGNATURES.start)?,
+        program.get(header + SIGNATURES.end..start)?,
+    ];
+    // After its length, revision and type.
+    Some(Signed { covered, signature: signatures.get(8..)? })
+}
+
 fn number(bytes: &[u8], at: usize) -> Option<u32> {
     let bytes = bytes.get(at..at.checked_add(4)?)?;
     Some(u32::from_le_bytes(bytes.try_into().ok()?))
@@ -57,6 +81,9 @@ mod tests {
         signed[64 + 168..64 + 172].copy_from_slice(&1008_u32.to_le_bytes());
         signed[64 + 172..64 + 176].copy_from_slice(&11_u32.to_le_bytes());
         assert_eq!(without_signature(&signed), without_signature(&bare));
+        let parts = super::signed(&signed).unwrap();
+        assert_eq!((parts.covered.concat().len(), parts.signature), (1008 - 4 - 8, &b"ure"[..]));
+        assert_eq!(super::signed(&bare), None);
         signed[500] = 0;
         assert_ne!(without_signature(&signed), without_signature(&bare));
     }

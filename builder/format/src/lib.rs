@@ -4,7 +4,6 @@
 
 #[cfg(feature = "author")]
 pub mod artifacts;
-#[cfg(feature = "author")]
 pub mod authenticode;
 #[cfg(feature = "gpt")]
 pub mod bios;

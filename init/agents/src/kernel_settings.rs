@@ -25,6 +25,12 @@ pub fn run() -> Result<(), MachineError> {
     lasting.extend(missing_in_image(&system, &cmdline, |program| Path::new(program).exists()));
     let sysctls = Sysctls { kernel: Path::new("/proc/sys"), originals: Path::new(paths::OWN_SYSCTLS) };
     lasting.extend(sysctls.restore_others(&system.sysctls));
+    if !system.kexec {
+        // Lasts until the next boot. User-mode Linux has no kexec.
+        let error = fs::write("/proc/sys/kernel/kexec_load_disabled", "1").err();
+        let error = error.filter(|error| error.kind() != io::ErrorKind::NotFound);
+        lasting.extend(error.map(|error| format!("turning kexec off: {error}")));
+    }
     let mut refused = sysctls.set_all(&system.sysctls);
     notifier.ready();
     loop {

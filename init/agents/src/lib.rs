@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod config;
 pub mod debug;
 pub mod devices;
+pub(crate) mod efi;
 pub mod enrol;
 pub mod etcd;
 pub mod failover;
@@ -57,6 +58,7 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
         "install" => Some(|| Ok(storage::install::run()?)),
         "storage" => Some(|| Ok(storage::run()?)),
         "kernel-settings" => Some(|| Ok(kernel_settings::run()?)),
+        "kexec" => Some(|| Ok(update::kexec::run()?)),
         "qemu-guest" => Some(|| Ok(guest::qemu()?)),
         "vmware-guest" => Some(|| Ok(guest::vmware()?)),
         "logind" => Some(|| Ok(logind::run()?)),

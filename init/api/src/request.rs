@@ -121,6 +121,9 @@ wire! {
         /// Kill services without waiting for them to stop
         #[serde(skip_serializing_if = "is_false")]
         pub now: bool,
+        /// Reboot by the firmware, although the config has `kexec`
+        #[serde(skip_serializing_if = "is_false")]
+        pub firmware: bool,
     }
 }
 

@@ -65,6 +65,7 @@ pub struct Api {
     pub(super) disks: Agent,
     pub(super) inspect: Agent,
     pub(super) debug: Agent,
+    pub(super) kexec: Agent,
     pub(super) audit_log: AuditLog,
 }
 
@@ -94,6 +95,7 @@ impl Api {
             disks,
             inspect,
             debug,
+            kexec: Agent { socket: paths::KEXEC_SOCKET.into(), absent: "kexec is off" },
             audit_log,
         }
     }

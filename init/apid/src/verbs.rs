@@ -211,7 +211,10 @@ impl Api {
     }
 
     async fn shut_down(&self, kind: ShutdownKind, body: &[u8], client: &Client) -> Result<Bytes, ApiError> {
-        let EndRequest { reason, now } = from_body(body)?;
+        let EndRequest { reason, now, firmware } = from_body(body)?;
+        if kind == ShutdownKind::Reboot && !now && !firmware {
+            self.load_next_kernel().await;
+        }
         let reason = match reason {
             Some(reason) => format!("requested by {}: {}", client.name, one_line(&reason, REASON_CHARS_MAX)),
             None => format!("requested by {}", client.name),
@@ -221,10 +224,19 @@ impl Api {
         accepted(self.ask(Request::Do(order)).await?)
     }
 
+    /// Without the agent, or with a disk that hangs, the machine reboots by its firmware.
+    async fn load_next_kernel(&self) {
+        let _ = tokio::time::timeout(std::time::Duration::from_secs(8), self.kexec.ask::<()>(&())).await;
+    }
+
     /// Selects another system for the next boot, and reboots.
     async fn boot_other(&self, request: &UpgradeRequest, client: &Client) -> Result<Bytes, ApiError> {
         tracing::info!(client = client.name, ?request, "request");
         let Upgrade { update, .. } = self.update.ask(request).await?;
+        // A rollback may be the repair of a machine that kexec has left in a bad state.
+        if *request == UpgradeRequest::Boot {
+            self.load_next_kernel().await;
+        }
         let version = update.map(|update| update.version).unwrap_or_default();
         let reason = format!("{} boots version {version}", client.name);
         let order = Order::Shutdown { kind: ShutdownKind::Reboot, reason, now: false };

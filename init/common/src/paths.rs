@@ -25,6 +25,8 @@ pub const ENROLLED: &str = "/run/slipway/enrol/machine.slipway";
 pub const ENROLLED_DISK: &str = "/run/slipway/enrol/disk.json";
 /// The D-Bus socket on which the kubelet learns about a shutdown.
 pub const LOGIND: &str = "/run/slipway/logind/socket";
+/// `apid` asks here for the next kernel to be loaded.
+pub const KEXEC_SOCKET: &str = "/run/slipway/kexec/socket";
 /// Exists during a shutdown: the uptime in milliseconds until which containers go on.
 pub const PODS_STOP_AT: &str = "/run/slipway/logind/pods-stop-at";
 /// The kubelet's identity.

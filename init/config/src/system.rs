@@ -34,6 +34,10 @@ pub struct System {
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["qemu"]))]
     pub guest_agents: BTreeSet<GuestAgent>,
+    /// Upgrades and reboots [skip the firmware](upgrades.md#without-the-firmware). Root on a machine can then bypass Secure Boot.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(example = true))]
+    pub kexec: bool,
     /// The last day, in UTC, on which administrators may run [`slipway debug`](troubleshooting.md#a-shell-on-a-machine).
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>", example = &"2027-01-31"))]

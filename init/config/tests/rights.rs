@@ -40,6 +40,7 @@ fn services_that_run_as_root_are_listed_with_a_reason() {
         "image-seed",
         "install",
         "kernel-settings",
+        "kexec",
         "kubelet",
         "open-vm-tools",
         "qemu-guest-agent",
@@ -67,7 +68,7 @@ fn every_service_has_its_own_user() {
 fn only_services_that_run_containers_run_without_a_sandbox() {
     let table = table();
     let units = &table.units;
-    assert_eq!(names(units, |unit| unit.sandbox.privileged), ["containerd", "debug", "kubelet"]);
+    assert_eq!(names(units, |unit| unit.sandbox.privileged), ["containerd", "debug", "kexec", "kubelet"]);
     let sandboxed = |unit: &Unit| !unit.sandbox.privileged;
     assert_eq!(names(units, |unit| sandboxed(unit) && !unit.sandbox.private_tmp), ["disks", "storage"]);
     let calls = |calls| move |unit: &Unit| unit.sandbox.system_calls.contains(&calls);

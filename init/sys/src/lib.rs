@@ -10,6 +10,7 @@ pub mod ethtool;
 pub mod event;
 pub mod host;
 pub mod icmp;
+pub mod kexec;
 pub mod loop_device;
 pub mod module;
 pub mod mount;

@@ -28,6 +28,7 @@ mod probe;
 mod processes;
 mod read;
 mod reset;
+mod rollback;
 mod running;
 mod services;
 mod show;
@@ -120,8 +121,8 @@ pub enum Verb {
     Etcd(etcd::Args),
     /// Reboot machines. With --all, one after another, so that the cluster keeps working.
     Reboot(power::RebootArgs),
-    /// Shut machines down.
-    Shutdown(power::Args),
+    /// Shut machines down. With --all, in order and after a snapshot, so that power alone starts the cluster again.
+    Shutdown(power::ShutdownArgs),
     /// Declare a machine as switched off, so that all its pods run elsewhere, also those of StatefulSets.
     OutOfService(out_of_service::Args),
     /// Return a machine to the state before its first config.
@@ -129,7 +130,7 @@ pub enum Verb {
     /// Upgrade machines. A machine that is not healthy afterwards rolls back by itself.
     Upgrade(upgrade::Args),
     /// Roll back to the version before the last upgrade.
-    Rollback(upgrade::RollbackArgs),
+    Rollback(rollback::Args),
     /// Watch machines, services, logs and events, on the terminal or in a browser.
     Dashboard(dashboard::Args),
 }
@@ -159,11 +160,11 @@ pub fn run(verb: Verb, context: &Context) -> Result<()> {
         Verb::Debug(args) => debug::run(&args, context),
         Verb::Etcd(args) => etcd::run(&args, context),
         Verb::Reboot(args) => power::run_reboot(&args, context),
-        Verb::Shutdown(args) => power::run(&args, node_api::Verb::Shutdown, context),
+        Verb::Shutdown(args) => power::run_shutdown(&args, context),
         Verb::OutOfService(args) => out_of_service::run(&args, context),
         Verb::Reset(args) => reset::run(&args, context),
         Verb::Upgrade(args) => upgrade::run(&args, context),
-        Verb::Rollback(args) => upgrade::roll_back(&args, context),
+        Verb::Rollback(args) => rollback::run(&args, context),
         Verb::Dashboard(args) => dashboard::run(&args),
     }
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use fleet::node::ApiRequest;
 use fleet::rollout::reboot::reboot;
+use fleet::rollout::shutdown::Shutdown;
 use fleet::rollout::{Failure, Goal, Guard, Report};
+use jiff::SignedDuration;
 use node_api::Verb;
 use node_api::reply::Accepted;
 use node_api::request::EndRequest;
@@ -17,7 +19,7 @@ use super::show::{self, duration};
 use super::style::Severity;
 use super::table::Cell;
 use super::target_args::ChangeArgs;
-use super::{preview, print, runtime};
+use super::{Failed, preview, print, runtime};
 use crate::Context;
 
 #[derive(Debug, clap::Args)]
@@ -45,33 +47,82 @@ pub struct RebootArgs {
     /// Only print the order of the machines, with --all
     #[arg(long, requires = "all")]
     dry_run: bool,
+    /// Reboot by the firmware, although the cluster has `kexec = true`
+    #[arg(long)]
+    firmware: bool,
     #[command(flatten)]
     end: Args,
 }
 
+#[derive(Debug, clap::Args)]
+pub struct ShutdownArgs {
+    /// Finish in this time, such as 120s or 5m, with --all. For a UPS: waits for no lock, and kills what stops too slowly
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["node", "now"], value_parser = time)]
+    within: Option<Duration>,
+    #[command(flatten)]
+    end: Args,
+}
+
+fn time(text: &str) -> Result<Duration, &'static str> {
+    let time =
+        text.parse::<SignedDuration>().ok().or_else(|| text.parse().ok().map(SignedDuration::from_secs));
+    let time = time.filter(|time| (10..=86_400).contains(&time.as_secs()));
+    time.map(|time| time.unsigned_abs()).ok_or("expected a time from 10s to 24h, such as 120s")
+}
+
 impl Args {
     fn request(&self) -> EndRequest {
-        EndRequest { reason: self.reason.clone(), now: self.now }
+        EndRequest { reason: self.reason.clone(), now: self.now, firmware: false }
     }
 }
 
 /// All machines at once, and without waiting for them.
-pub(super) fn run(args: &Args, verb: Verb, context: &Context) -> Result<()> {
+fn run(args: &Args, verb: Verb, end: &EndRequest, context: &Context) -> Result<()> {
     let selected = args.target.target()?;
     if !args.target.is_all() && args.force.guard() == Guard::Quorum {
         runtime()?.block_on(selected.fleet(context)?.refuse_needed(&selected.names()))?;
     }
-    let request = ApiRequest::new(verb).with_body(&args.request())?;
+    let request = ApiRequest::new(verb).with_body(end)?;
     show::table::<Accepted>(selected, context, &request, &["OUTCOME"], |accepted| {
         let outcome = if accepted.changes { "shutting down" } else { "already shutting down" };
         vec![vec![Cell::new(outcome, Severity::Good)]]
     })
 }
 
+pub(super) fn run_shutdown(
+    ShutdownArgs { within, end: args }: &ShutdownArgs,
+    context: &Context,
+) -> Result<()> {
+    if !args.target.is_all() || args.now {
+        return run(args, Verb::Shutdown, &args.request(), context);
+    }
+    let (selected, started) = (args.target.target()?, tokio::time::Instant::now());
+    let mut fleet = selected.fleet(context)?;
+    let replies = runtime()?.block_on(async {
+        match within.is_none() && args.force.guard() == Guard::Quorum {
+            true => fleet.check_api().await,
+            false => fleet.api = None,
+        }
+        let shutdown = Shutdown { fleet: &fleet, end: args.request(), within: *within, started };
+        shutdown.prepare(&selected.directory()?).await?;
+        shutdown.run().await
+    })?;
+    if context.json {
+        return show::json_of(&replies, &fleet.target);
+    }
+    for (machine, reply) in &replies {
+        let outcome =
+            reply.as_ref().map_or_else(|error| format!("{error:#}"), |_| "has shut down".to_owned());
+        print::line(format_args!("{}: {outcome}", machine.name))?;
+    }
+    Failed::check(show::failures(&replies), &fleet.target)
+}
+
 /// With `--all`, one machine after another, so that the cluster keeps working.
 pub(super) fn run_reboot(args: &RebootArgs, context: &Context) -> Result<()> {
+    let end = EndRequest { firmware: args.firmware, ..args.end.request() };
     if !args.end.target.is_all() {
-        return run(&args.end, Verb::Reboot, context);
+        return run(&args.end, Verb::Reboot, &end, context);
     }
     let (mut fleet, runtime) = (args.end.target.target()?.fleet(context)?, runtime()?);
     let shortest =
@@ -93,7 +144,6 @@ pub(super) fn run_reboot(args: &RebootArgs, context: &Context) -> Result<()> {
         return preview::print(&runtime.block_on(fleet.preview(&goal))?, context);
     }
     let mut report = Report::default();
-    let end = args.end.request();
     let change = async |machine: &_| reboot(&fleet, machine, &end).await.map_err(Failure::Stop);
     let outcome = runtime.block_on(fleet.roll_out(&goal, change, &mut report));
     if context.json {

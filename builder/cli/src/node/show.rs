@@ -90,6 +90,10 @@ pub(super) fn json<T: Serialize + DeserializeOwned + Send + 'static>(
     let mut replies = runtime()?
         .block_on(async { fan_out::send::<T>(target, request, args.connect_timeout()).all().await });
     replies.iter_mut().filter_map(|(_, reply)| reply.as_mut().ok()).for_each(complete);
+    json_of(&replies, target)
+}
+
+pub(super) fn json_of<T: Serialize>(replies: &[Reply<T>], target: &Target) -> Result<()> {
     let all: Vec<Value> = replies
         .iter()
         .map(|(machine, reply)| match reply {
@@ -98,10 +102,10 @@ pub(super) fn json<T: Serialize + DeserializeOwned + Send + 'static>(
         })
         .collect();
     print::line(serde_json::to_string_pretty(&all).context("writing the replies as JSON")?)?;
-    Failed::check(failures(&replies), target)
+    Failed::check(failures(replies), target)
 }
 
-fn failures<T>(replies: &[Reply<T>]) -> usize {
+pub(super) fn failures<T>(replies: &[Reply<T>]) -> usize {
     replies.iter().filter(|(_, reply)| reply.as_ref().is_err_and(is_failure)).count()
 }
 

@@ -1,10 +1,10 @@
-//! `slipway upgrade` and `slipway rollback`.
+//! `slipway upgrade`
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet::node::{ApiRequest, Machine};
-use fleet::rollout::upgrade::{self, MachineUpgrade};
+use fleet::rollout::upgrade::MachineUpgrade;
 use fleet::rollout::window::Window;
 use fleet::rollout::{Fleet, Guard};
 use images::bundle::Bundle;
@@ -47,14 +47,6 @@ pub struct Args {
     target: ChangeArgs,
 }
 
-#[derive(Debug, clap::Args)]
-pub struct RollbackArgs {
-    #[command(flatten)]
-    force: ForceArg,
-    #[command(flatten)]
-    target: ChangeArgs,
-}
-
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     if args.status {
         return status(args, context);
@@ -82,7 +74,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn report(machine: &Machine, outcome: &str, context: &Context) -> Result<()> {
+pub(super) fn report(machine: &Machine, outcome: &str, context: &Context) -> Result<()> {
     if context.json {
         return print::line(json!({ "machine": machine.name, "outcome": outcome }));
     }
@@ -125,25 +117,6 @@ fn rows(upgrade: &Upgrade) -> Vec<Vec<Cell>> {
     };
     let log = upgrade.log.iter().map(|line| vec!["".into(), line.as_str().into()]);
     std::iter::once(vec![upgrade.version.as_str().into(), last]).chain(log).collect()
-}
-
-pub(super) fn roll_back(args: &RollbackArgs, context: &Context) -> Result<()> {
-    // Clients depend on several machines, and kubelets must not be newer than API servers.
-    ensure!(
-        !args.target.is_all(),
-        "only single machines can roll back: sign the old updates again with `slipway keys sign`, and upgrade to them"
-    );
-    let selected = args.target.target()?;
-    let mut fleet = selected.fleet(context)?;
-    for machine in &selected.load()?.machines {
-        let version = runtime()?.block_on(async {
-            fleet.check_api().await;
-            fleet.change_one(machine, args.force.guard(), upgrade::roll_back(&fleet, machine)).await
-        });
-        let version = version.with_context(|| format!("rolling back {}", machine.name))?;
-        report(machine, &format!("runs version {version}"), context)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

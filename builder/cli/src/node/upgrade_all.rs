@@ -52,7 +52,7 @@ pub(super) fn run(bundles: Vec<Bundle>, args: &Args, target: &TargetArgs, contex
         return preview::print(&runtime.block_on(updates.preview(&fleet, args.parallel))?, context);
     }
     let mut done = Report::default();
-    let outcome = runtime.block_on(updates.roll_out(&fleet, args.parallel, until, &mut done));
+    let outcome = runtime.block_on(updates.roll_out((&fleet, &cluster), args.parallel, until, &mut done));
     let done: Vec<Upgraded> = done.done.into_iter().map(|(_, upgraded)| upgraded).collect();
     let waiting = outcome.as_deref().unwrap_or_default();
     report(&done, waiting, context)?;

@@ -91,7 +91,7 @@ impl BuildArgs {
             let mut report = Report::default();
             runtime()?.block_on(async {
                 fleet.check_api().await;
-                updates.roll_out(&fleet, 1, None, &mut report).await
+                updates.roll_out((&fleet, lab), 1, None, &mut report).await
             })?;
             Ok(report.done.len())
         });

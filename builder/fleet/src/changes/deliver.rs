@@ -206,7 +206,8 @@ async fn shut_down(target: &Target, machine: &Machine, reset: bool) -> Result<()
     let request = if reset {
         ApiRequest::new(Verb::ResetMachine).with_body(&ResetRequest { keep_data: false, power_off: true })?
     } else {
-        let request = EndRequest { reason: Some("removed from the cluster".to_owned()), now: false };
+        let request =
+            EndRequest { reason: Some("removed from the cluster".to_owned()), ..EndRequest::default() };
         ApiRequest::new(Verb::Shutdown).with_body(&request)?
     };
     let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;

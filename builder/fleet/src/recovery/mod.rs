@@ -7,6 +7,7 @@ mod keys;
 mod restore;
 #[cfg(test)]
 mod simulation;
+pub mod snapshot;
 mod survivor;
 mod world;
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::slice;
+use std::path::Path;
 use std::time::Duration;
+use std::{fs, slice};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use images::profile::Roles;
@@ -23,6 +24,7 @@ use super::{drain, observe};
 use crate::kubernetes::Kubernetes;
 use crate::node::client::Refused;
 use crate::node::{self, ApiRequest, CONNECT_TIMEOUT, Connection, Target};
+use crate::recovery::snapshot;
 
 /// A single API server may restart in this time.
 const API_TIMEOUT: Duration = Duration::from_secs(60);
@@ -288,6 +290,18 @@ impl Fleet {
         Ok(booted)
     }
 
+    /// Replaces a file in the cluster's `directory` by a new snapshot.
+    pub async fn save_snapshot(&self, directory: &Path, name: &str) -> Result<()> {
+        let directory = directory.join(snapshot::DIRECTORY);
+        // A cluster's directory may be in git, and snapshots have all objects.
+        let prepared =
+            fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(".gitignore"), "*\n"));
+        prepared.with_context(|| format!("creating {}", directory.display()))?;
+        let (members, path) = (self.with_parts(&[Part::Etcd]), directory.join(name));
+        let saved = snapshot::save((&members, CONNECT_TIMEOUT), None, &path, &self.progress).await;
+        saved.map(drop).context("saving a snapshot of etcd")
+    }
+
     /// The machines with one of these parts.
     pub fn with_parts(&self, parts: &[Part]) -> Target {
         let mut target = self.target.clone();
@@ -295,7 +309,7 @@ impl Fleet {
         target
     }
 
-    fn has_part(&self, machine: &node::Machine, part: Part) -> bool {
+    pub(super) fn has_part(&self, machine: &node::Machine, part: Part) -> bool {
         self.roles.get(&machine.role).is_some_and(|role| role.parts.contains(&part))
     }
 

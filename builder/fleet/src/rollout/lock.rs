@@ -66,6 +66,12 @@ impl Lock {
         Ok((Self { lease, renewal }, machines(&before)))
     }
 
+    /// Ends a lock that a snapshot has brought back.
+    pub async fn forget(api: &Kubernetes) -> Result<()> {
+        let patch = json!({ "spec": { "holderIdentity": null } });
+        api.merge(PATH, &patch).await.map(drop).context("unlocking the cluster")
+    }
+
     /// Records the machines that change next. Fails if another operator has the lock.
     pub async fn record(&self, machines: &[String]) -> Result<()> {
         self.lease.update(Some(&self.lease.operator), Some(machines)).await

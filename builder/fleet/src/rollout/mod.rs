@@ -8,12 +8,15 @@ mod drain;
 pub mod engine;
 mod failed;
 pub mod fleet;
+mod last_upgrade;
 pub(crate) mod lock;
 pub mod machine;
 mod observe;
 pub mod out_of_service;
 pub mod plan;
 pub mod reboot;
+pub mod rollback;
+pub mod shutdown;
 #[cfg(test)]
 mod simulation;
 mod skew;

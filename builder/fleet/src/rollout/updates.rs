@@ -1,6 +1,8 @@
 //! Upgrades a whole cluster, with an update for each role.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use images::bundle::Bundle;
@@ -8,6 +10,7 @@ use jiff::Timestamp;
 
 use super::engine::{Failure, Report};
 use super::fleet::{Fleet, Preview};
+use super::last_upgrade::{LastUpgrade, Snapshot};
 use super::machine::System;
 use super::plan::Goal;
 use super::systems::{self, Systems};
@@ -58,23 +61,25 @@ impl Updates {
         Ok(preview)
     }
 
-    /// Upgrades all machines, workers in groups of `parallel`.
+    /// Upgrades all machines, workers in groups of `parallel`. `directory` gets a snapshot before a new minor version.
     ///
     /// With `until`, the upgrade is unattended: risky ones are refused, and no machine begins after that time. Returns the machines
     /// that have to wait for the next window.
     pub async fn roll_out(
         &self,
-        fleet: &Fleet,
+        (fleet, directory): (&Fleet, &Path),
         parallel: usize,
         until: Option<Timestamp>,
         report: &mut Report<Upgraded>,
     ) -> Result<Vec<String>> {
+        let later = RefCell::new(VecDeque::new());
         let first = async {
             if until.is_some() {
                 self.check_unattended(fleet).await?;
             }
             // A machine takes one offer at a time, so these would disturb another operator's upgrade.
-            self.preview(fleet, parallel).await.map(drop)
+            later.replace(self.preview(fleet, parallel).await?.steps.into_iter().flatten().collect());
+            self.record(fleet, directory).await
         };
         let upgrade = async |machine: &_| {
             let machine: &crate::node::Machine = machine;
@@ -82,7 +87,14 @@ impl Updates {
                 return Err(Failure::Stop(WindowEnded.into()));
             }
             let bundle = self.bundles.get(&machine.role).context("finding its update")?;
-            let outcome = MachineUpgrade { fleet, machine, bundle }.run().await;
+            later.borrow_mut().retain(|name| *name != machine.name);
+            let next = async {
+                let name = later.borrow_mut().pop_front()?;
+                let machine = fleet.target.find(&name).ok()?;
+                // After an error, the machine gets the update in its own turn.
+                MachineUpgrade { fleet, machine, bundle: self.bundles.get(&machine.role)? }.stage().await.ok()
+            };
+            let outcome = MachineUpgrade { fleet, machine, bundle }.run_beside(next).await;
             outcome.with_context(|| format!("upgrading {}", machine.name)).map_err(Failure::Stop)
         };
         fleet.roll_out_after(first, &Goal::Systems(self.systems.clone(), parallel), upgrade, report).await?;
@@ -94,6 +106,20 @@ impl Updates {
         ensure!(left_out.is_empty(), "some machines were left out:\n  {}", left_out.join("\n  "));
         let waiting = report.machines.iter().filter(|machine| systems::is_pending(machine, &self.systems));
         Ok(waiting.map(|machine| machine.name.clone()).collect())
+    }
+
+    async fn record(&self, fleet: &Fleet, directory: &Path) -> Result<()> {
+        let Some(api) = &fleet.api else { return Ok(()) };
+        let (mut next, needs_snapshot) =
+            LastUpgrade::read(api).await?.next(&fleet.observe(None).await?, &self.systems);
+        if !needs_snapshot {
+            return next.write(api).await;
+        }
+        let snapshot = Snapshot { time: Timestamp::now(), operator: fleet.operator.clone() };
+        next.snapshot = Some(snapshot.clone());
+        // First, so that a rollback that is interrupted after its restore still finds the record.
+        next.write(api).await?;
+        fleet.save_snapshot(directory, &snapshot.file()).await
     }
 
     /// Fails if the upgrade needs an operator.

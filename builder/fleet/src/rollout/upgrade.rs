@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow};
 use images::bundle::Bundle;
 use node_api::Verb;
-use node_api::reply::{Accepted, MissingBlocks, Status, Upgrade, UpgradePhase};
+use node_api::reply::{Accepted, MissingBlocks, Status, UpdateName, Upgrade, UpgradePhase};
 use progress::{Amount, Outcome};
 
 use super::failed;
@@ -56,21 +56,38 @@ impl MachineUpgrade<'_> {
 
     /// Writes the update, moves the machine's work to others, reboots, and waits until the machine is healthy.
     pub async fn run(&self) -> Result<Upgraded> {
+        self.run_beside(async {}).await
+    }
+
+    /// Like [`Self::run`]. `other` begins when this machine has its update.
+    pub(super) async fn run_beside(&self, other: impl Future) -> Result<Upgraded> {
         let Self { fleet, machine, bundle } = self;
         let (started, version) = (Instant::now(), &bundle.header().version);
-        let before: Upgrade = ask(&fleet.target, machine, Verb::Upgrade).await?;
-        // The machine forgets its last failure when it writes an update.
-        failed::remember(fleet, &before).await;
-        let from = before.version;
+        let from = self.stage().await?;
         let booted = || wait(fleet, machine, |found| outcome(found, version));
-        let to = if let Some(missing) = self.offer(&from).await? {
-            self.write(missing).await?;
+        let reboot = async {
+            if from == *version {
+                return fleet.resume(machine, booted().await).await;
+            }
             let boot = async { ask::<Accepted>(&fleet.target, machine, Verb::UpgradeBoot).await.map(drop) };
-            fleet.restart(machine, boot, booted).await?
-        } else {
-            fleet.resume(machine, booted().await).await?
+            fleet.restart(machine, boot, booted).await
         };
-        Ok(Upgraded { machine: machine.name.clone(), from, to, took: started.elapsed() })
+        let (to, _) = tokio::join!(reboot, other);
+        Ok(Upgraded { machine: machine.name.clone(), from, to: to?, took: started.elapsed() })
+    }
+
+    /// Writes the update, unless the machine has it already. Returns the running version.
+    pub(super) async fn stage(&self) -> Result<String> {
+        let before: Upgrade = ask(&self.fleet.target, self.machine, Verb::Upgrade).await?;
+        // The machine forgets its last failure when it writes an update.
+        failed::remember(self.fleet, &before).await;
+        let header = self.bundle.header();
+        let is_this = |it: &UpdateName| it.version == header.version && it.generation == header.generation;
+        let is_written = before.phase == UpgradePhase::Written && before.update.as_ref().is_some_and(is_this);
+        if !is_written && let Some(missing) = self.offer(&before.version).await? {
+            self.write(missing).await?;
+        }
+        Ok(before.version)
     }
 
     /// Sends the missing blocks. The machine writes the update beside the running system, and checks it.

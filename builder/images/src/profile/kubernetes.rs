@@ -1,10 +1,15 @@
 //! Other versions of Kubernetes: `go-1.37.mod` beside `go.mod` makes the component `kubectl-1.37` of `kubectl`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::{Component, ComponentName, ProfileError, Profiles, Source, listed, read};
+
+const SERVER: &str = "kubernetes-server";
+const SERVERS: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+/// Of the second binary in an image that emulates.
+const NODE_MIB: u64 = 35;
 
 /// Returns the component in each version.
 pub(super) fn versions(component: Component) -> Result<Vec<Component>, ProfileError> {
@@ -65,6 +70,34 @@ impl Profiles {
         }
         Ok(())
     }
+
+    /// Gives control planes the servers of a minor version, which emulate the one before. Kubelets and kube-proxy cannot
+    /// emulate, so they keep the one before.
+    pub fn emulate_before(&mut self, minor: &str) -> Result<()> {
+        let before = minor.strip_prefix("1.").and_then(|minor| minor.parse::<u32>().ok()?.checked_sub(1));
+        let before = format!("1.{}", before.with_context(|| format!("{minor} is no version such as 1.37"))?);
+        let (mut newer, is_server) =
+            (self.clone(), |name: &&ComponentName| name.as_str().starts_with(SERVER));
+        newer.use_kubernetes(minor)?;
+        self.use_kubernetes(&before)?;
+        let mut names = newer.roles.values().flat_map(|role| &role.components);
+        let server = names.find(is_server).context("no role has an API server")?;
+        if let Some(Source::Go(go)) = self.components.get_mut(server).map(|server| &mut server.source) {
+            let is_of_node = |link: &PathBuf| link.ends_with("kubelet") || link.ends_with("kube-proxy");
+            go.binaries.iter_mut().for_each(|binary| binary.links.retain(|link| !is_of_node(link)));
+        }
+        for role in self.roles.values_mut() {
+            let Some(old) = role.components.iter_mut().find(|name| is_server(&&**name)) else { continue };
+            // In the first place, because an update names the version of the kubelet.
+            *old = old.as_str().replace(SERVER, "kubernetes-node").parse()?;
+            role.components.push(server.clone());
+            role.budget_mib += NODE_MIB;
+        }
+        for (_, service) in self.services.iter_mut().filter(|(name, _)| SERVERS.contains(&name.as_str())) {
+            service.exec.push(format!("--emulated-version={before}"));
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -92,6 +125,20 @@ mod tests {
         assert!(error.contains("has no go-1.3.mod"), "{error}");
         profiles.use_kubernetes("1.37").unwrap();
         assert!(kubelet(&profiles).starts_with("1.37."));
+    }
+
+    #[test]
+    fn only_the_servers_are_newer_when_they_emulate() {
+        let mut profiles = profiles();
+        assert!(
+            profiles.clone().emulate_before("1.36").unwrap_err().to_string().contains("no Kubernetes 1.35")
+        );
+        profiles.emulate_before("1.37").unwrap();
+        assert!(kubelet(&profiles).starts_with("1.36."));
+        let names = profiles.roles["single"].components.iter().map(ComponentName::as_str);
+        let names: Vec<&str> = names.filter(|name| name.starts_with("kubernetes-")).collect();
+        assert_eq!(names, ["kubernetes-node", "kubernetes-server-1.37"]);
+        assert_eq!(profiles.services["kube-scheduler"].exec.last().unwrap(), "--emulated-version=1.36");
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod addons;
 mod applied;
 mod approval;
 pub(crate) mod client;
+mod dead_pods;
 mod discovery;
 mod dns_health;
 mod encryption;

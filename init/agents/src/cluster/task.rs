@@ -20,7 +20,7 @@ use super::extras::Extras;
 use super::joining::Joining;
 use super::labels::{Correction, corrections, taint_patch};
 use super::objects::{self, Object};
-use super::{dns_health, encryption, extension, out_of_service};
+use super::{dead_pods, dns_health, encryption, extension, out_of_service};
 use crate::machine::{self, MachineError};
 use node_common::files;
 use node_common::notify::Notifier;
@@ -34,6 +34,7 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 pub(super) const REPORT_AFTER: Duration = Duration::from_secs(30);
 /// Poll interval for labels of nodes and missed events.
 pub(super) const POLL: Duration = Duration::from_secs(5);
+const CLEAN_EVERY: Duration = Duration::from_secs(30);
 /// How long the cluster's DNS may be away, for example because its only worker restarts.
 const DNS_PATIENCE: Duration = Duration::from_mins(2);
 
@@ -134,11 +135,15 @@ impl<'a> Upkeep<'a> {
         let outcome = extension::drop_old_cas(&mut api, &self.plane).await;
         self.keep_refusal(outcome)?;
         let length = self.report_refusals();
-        let mut has_keys = false;
+        let (mut has_keys, mut cleaned) = (false, None::<Instant>);
         while started.elapsed() < length {
             self.correct_nodes(&mut api).await?;
             has_keys = has_keys || self.change_encryption(&mut api).await?;
             self.check_dns(&mut api).await?;
+            if cleaned.is_none_or(|at| at.elapsed() > CLEAN_EVERY) {
+                dead_pods::delete(&mut api).await?;
+                cleaned = Some(Instant::now());
+            }
             *last_success = Instant::now();
             sleep(POLL).await;
         }

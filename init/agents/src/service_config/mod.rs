@@ -85,6 +85,10 @@ pub(crate) fn render(config: &MachineConfig, kubelet: impl Into<KubeletState>, m
         Some(day) => out.args("debug", &[day.to_string()]),
         None => out.off("debug"),
     }
+    match config.system.kexec {
+        true => out.args("kexec", &[]),
+        false => out.off("kexec"),
+    }
     let PartConfigs { lb, etcd, control_plane, worker } = &config.parts;
     if let Some(lb) = lb {
         lb::render(config, lb, &mut out);

@@ -97,6 +97,7 @@ impl TestServer {
         let mut api =
             Api::new(Arc::clone(&pid1) as Arc<dyn Pid1>, Arc::new(FakeLogs), Host::at(Path::new("/")));
         api.update.socket = path("update");
+        api.kexec.socket = path("kexec");
         api.debug.socket = path("debug");
         api.audit_log = crate::audit_log::AuditLog::start(directory.path().to_owned());
         tokio::spawn(server::serve(listener, config, Arc::new(api)));

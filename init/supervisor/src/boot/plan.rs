@@ -70,7 +70,7 @@ pub(super) const DIRECTORIES: [&str; 4] =
     ["/run/slipway", "/run/slipway/etc", "/run/slipway/overlays", "/run/lock"];
 
 /// Kernel settings, by their path below /proc/sys. Set again when drivers were loaded, because modules add settings.
-pub(super) const SYSCTLS: [(&str, &str, Need); 44] = [
+pub(super) const SYSCTLS: [(&str, &str, Need); 43] = [
     // The kubelet refuses to start with others (protectKernelDefaults).
     ("vm/overcommit_memory", "1", Need::Required),
     ("vm/panic_on_oom", "0", Need::Required),
@@ -106,7 +106,6 @@ pub(super) const SYSCTLS: [(&str, &str, Need); 44] = [
     ("kernel/kptr_restrict", "2", Need::Optional),
     ("kernel/dmesg_restrict", "1", Need::Optional),
     ("kernel/unprivileged_bpf_disabled", "1", Need::Optional),
-    ("kernel/kexec_load_disabled", "1", Need::Optional),
     ("kernel/io_uring_disabled", "2", Need::Optional),
     ("kernel/sysrq", "0", Need::Optional),
     ("dev/tty/ldisc_autoload", "0", Need::Optional),

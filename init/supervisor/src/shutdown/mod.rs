@@ -19,7 +19,7 @@ use node_common::console::{Console, Subject};
 use node_common::control::message::ShutdownKind;
 use node_common::monotonic::Monotonic;
 use node_sys::spawn::Spawn;
-use node_sys::{event, power, process};
+use node_sys::{event, kexec, power, process};
 
 use self::sequence::{Phase, ShutdownSequence};
 use self::watchdog::Watchdog;
@@ -47,7 +47,7 @@ pub fn finish(mut console: Console, mut sequence: ShutdownSequence, mut watchdog
         sequence.advance(true, Monotonic::now());
     }
     let (text, reboot): (_, fn() -> io::Result<()>) = match sequence.kind() {
-        ShutdownKind::Reboot => ("rebooting", power::restart),
+        ShutdownKind::Reboot => ("rebooting", || kexec::start().or_else(|_| power::restart())),
         ShutdownKind::PowerOff => ("powering off", power::power_off),
     };
     console.say(Monotonic::now(), Subject::Machine, text);

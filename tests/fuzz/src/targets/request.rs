@@ -91,7 +91,12 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     add(4, &serde_json::to_string(&SignalRequest { signal: Signal::Hup }).unwrap());
     add(
         5,
-        &serde_json::to_string(&EndRequest { reason: Some("new\nkernel".to_owned()), now: true }).unwrap(),
+        &serde_json::to_string(&EndRequest {
+            reason: Some("new\nkernel".to_owned()),
+            now: true,
+            firmware: true,
+        })
+        .unwrap(),
     );
     seeds
 }

@@ -3,12 +3,11 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use fleet::recovery::Recovery;
+use fleet::recovery::{Recovery, snapshot};
 use serde_json::json;
 
 use super::super::target_args::TargetArgs;
 use super::super::{print, runtime};
-use super::snapshot;
 use crate::Context;
 
 #[derive(Debug, clap::Args)]

@@ -1,29 +1,16 @@
 //! `slipway etcd snapshot`.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use fleet::node::fan_out::{self, Reply};
-use fleet::node::{ApiRequest, Connection, Machine};
-use node_api::Verb;
-use node_api::reply::Etcd;
-use node_api::request::EtcdSnapshotRequest;
-use progress::{Amount, Outcome};
+use anyhow::{Result, ensure};
+use fleet::recovery::snapshot::{self, LATEST};
 use serde_json::json;
-use sha2::{Digest, Sha256};
 
 use super::super::show::bytes;
 use super::super::target_args::TargetArgs;
 use super::super::{print, runtime};
 use super::members;
 use crate::Context;
-
-/// The SHA-256 at the end of a snapshot.
-const CHECKSUM_BYTES: u64 = 32;
-const LATEST: &str = "latest";
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -39,159 +26,11 @@ pub struct Args {
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     ensure!(!args.file.exists(), "{} exists already", args.file.display());
     let target = members(args.target.load()?, context)?;
-    let mut name = args.file.file_name().context("FILE must name a file")?.to_owned();
-    name.push(".part");
-    let part = args.file.with_file_name(name);
-    let writing = || format!("writing {}", part.display());
-    let (machine, length) = runtime()?.block_on(async {
-        let status = ApiRequest::new(Verb::Etcd);
-        let replies = fan_out::send::<Etcd>(&target, &status, args.target.connect_timeout()).all().await;
-        let (machine, stored) = choose(&replies, args.stored.as_deref())?;
-        let mut file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&part)
-            .with_context(writing)?;
-        let task = context.progress.task("snapshot", &machine.name, Amount::Unknown);
-        let request = ApiRequest::new(Verb::EtcdSnapshot).with_body(&EtcdSnapshotRequest { stored })?;
-        let mut received = 0;
-        let write = |data: &[u8], all| {
-            received += data.len() as u64;
-            task.message(&format!("{} of {}", bytes(received), bytes(all)));
-            file.write_all(data).with_context(writing)
-        };
-        let mut connection = Connection::open(&target, machine, args.target.connect_timeout()).await?;
-        connection.download(&request, write).await.with_context(|| format!("asking {}", machine.name))?;
-        ensure!(is_complete(&mut file)?, "the snapshot from {} is damaged: try again", machine.name);
-        file.sync_all().with_context(writing)?;
-        task.finish(Outcome::Done(bytes(received)));
-        anyhow::Ok((machine.name.clone(), received))
-    })?;
-    fs::rename(&part, &args.file).with_context(|| format!("writing {}", args.file.display()))?;
+    let from = (&target, args.target.connect_timeout());
+    let (machine, length) =
+        runtime()?.block_on(snapshot::save(from, args.stored.as_deref(), &args.file, &context.progress))?;
     if context.json {
         return print::line(json!({ "file": args.file, "machine": machine, "bytes": length }));
     }
     print::line(format_args!("{}: {} from {machine}", args.file.display(), bytes(length)))
-}
-
-/// The machine to ask, and the name of the stored snapshot. Followers have less to do than the leader.
-fn choose<'a>(replies: &'a [Reply<Etcd>], stored: Option<&str>) -> Result<(&'a Machine, Option<String>)> {
-    let answers = || replies.iter().filter_map(|(machine, reply)| Some((machine, reply.as_ref().ok()?)));
-    if let Some(wanted) = stored {
-        let mut snapshots = answers().flat_map(|(machine, etcd)| {
-            etcd.snapshots.iter().map(move |snapshot| (machine, snapshot.name.as_str()))
-        });
-        let found = match wanted {
-            LATEST => snapshots.max_by_key(|(_, name)| *name),
-            _ => snapshots.find(|(_, name)| *name == wanted),
-        };
-        let (machine, name) = found.context("no member that answers has this snapshot")?;
-        return Ok((machine, Some(name.to_owned())));
-    }
-    let voters = answers().filter_map(|(machine, etcd)| Some((machine, etcd.member.as_ref()?)));
-    let best =
-        voters.filter(|(_, member)| !member.is_learner).min_by_key(|(_, it)| (!it.has_leader, it.is_leader));
-    let Some((machine, member)) = best else {
-        bail!("no etcd member answers: get the last stored snapshot with --stored")
-    };
-    if !member.has_leader {
-        tracing::warn!("{} has no quorum, so its snapshot may lack the last writes", machine.name);
-    }
-    Ok((machine, None))
-}
-
-/// Checks the checksum at the end of a snapshot.
-pub(super) fn is_complete(file: &mut File) -> Result<bool> {
-    let mut check = || -> io::Result<bool> {
-        let length = file.seek(SeekFrom::End(0))?;
-        let Some(content) = length.checked_sub(CHECKSUM_BYTES).filter(|content| *content > 0) else {
-            return Ok(false);
-        };
-        file.rewind()?;
-        let mut digest = Sha256::new();
-        io::copy(&mut Read::by_ref(file).take(content), &mut digest)?;
-        let mut checksum = Vec::new();
-        file.read_to_end(&mut checksum)?;
-        file.rewind()?;
-        Ok(digest.finalize().as_slice() == checksum)
-    };
-    check().context("reading the snapshot")
-}
-
-/// Opens a snapshot and checks it.
-pub(super) fn open(path: &Path) -> Result<File> {
-    let mut file = File::open(path).with_context(|| format!("reading {}", path.display()))?;
-    ensure!(
-        is_complete(&mut file)?,
-        "{} is no snapshot of etcd, or it is damaged: its checksum is wrong",
-        path.display()
-    );
-    Ok(file)
-}
-
-#[cfg(test)]
-mod tests {
-    use anyhow::anyhow;
-    use node_api::reply::{EtcdMember, EtcdSnapshot};
-
-    use super::*;
-
-    fn reply(name: &str, is_leader: bool, snapshots: &[&str]) -> Reply<Etcd> {
-        let member = EtcdMember {
-            id: String::new(),
-            version: String::new(),
-            has_leader: true,
-            is_leader,
-            is_learner: false,
-            members: vec![],
-            size_bytes: 0,
-            used_bytes: 0,
-            quota_bytes: 0,
-            alarms: vec![],
-        };
-        let snapshot = |name: &&str| EtcdSnapshot { name: (*name).to_owned(), bytes: 1 };
-        let snapshots = snapshots.iter().map(snapshot).collect();
-        (machine(name), Ok(Etcd { member: Some(member), snapshots, copied: None }))
-    }
-
-    fn machine(name: &str) -> Machine {
-        Machine {
-            name: name.to_owned(),
-            role: "etcd".to_owned(),
-            address: Ok("127.0.0.1:1".parse().unwrap()),
-        }
-    }
-
-    #[test]
-    fn a_snapshot_comes_from_a_follower_or_from_where_it_is_stored() {
-        let replies = [
-            (machine("etcd0"), Err(anyhow!("off"))),
-            reply("etcd1", true, &["2026-01-02", "2026-01-01"]),
-            reply("etcd2", false, &["2026-01-03"]),
-        ];
-        let chosen = |stored| choose(&replies, stored).map(|(machine, name)| (machine.name.as_str(), name));
-        assert_eq!(chosen(None).unwrap(), ("etcd2", None));
-        assert_eq!(chosen(Some(LATEST)).unwrap(), ("etcd2", Some("2026-01-03".to_owned())));
-        assert_eq!(chosen(Some("2026-01-01")).unwrap().0, "etcd1");
-        assert!(chosen(Some("2025-01-01")).is_err());
-        assert!(choose(&replies[..1], None).unwrap_err().to_string().contains("--stored"));
-    }
-
-    #[test]
-    fn a_damaged_snapshot_is_refused() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("snapshot");
-        let mut content = vec![1; 5000];
-        content.extend(Sha256::digest(&content));
-        fs::write(&path, &content).unwrap();
-        assert!(open(&path).is_ok());
-        content[7] = 0;
-        fs::write(&path, &content).unwrap();
-        assert!(open(&path).unwrap_err().to_string().contains("checksum"));
-        fs::write(&path, "").unwrap();
-        assert!(open(&path).is_err());
-    }
 }

@@ -7,12 +7,12 @@ use anyhow::Result;
 use fleet::cluster::directory;
 use fleet::kubernetes::Kubernetes;
 use fleet::node::{CONNECT_TIMEOUT, Target};
+use fleet::recovery::snapshot;
 use fleet::recovery::{Recovery, drill};
 use fleet::rollout::Fleet;
 use serde_json::json;
 
 use super::super::{operator, print, runtime};
-use super::snapshot;
 use crate::Context;
 use crate::lab::{Throwaway, ThrowawayArgs};
 

@@ -4,21 +4,16 @@
 //! never start from its disk.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read, Seek, Write};
+use std::fs;
+use std::io::{self, Read, Seek};
 use std::path::Path;
 
 use gptman::GPT;
 use image_format::disk::ESP;
 use image_format::esp;
-use node_sys::mount::{self, Options};
 
-/// Exists on machines that UEFI has started.
-const VARIABLES: &str = "/sys/firmware/efi/efivars";
-/// The vendor of all variables in the UEFI specification.
-const GLOBAL: &str = "8be4df61-93ca-11d2-aa0d-00e098032b8c";
-/// Non-volatile, for boot services and at runtime. efivarfs has the attributes before the value.
-const ATTRIBUTES: [u8; 4] = 7_u32.to_le_bytes();
+use crate::efi::{self, GLOBAL};
+
 /// The entry's name in the firmware's menu. A machine has one such entry, also after another installation.
 const TITLE: &str = "Slipway";
 
@@ -40,16 +35,7 @@ struct Change {
 
 /// Lets the firmware start the boot loader on `disk` first. A BIOS has no such setting.
 pub(super) fn add(disk: &mut (impl Read + Seek)) -> io::Result<()> {
-    let directory = Path::new(VARIABLES);
-    if !directory.exists() {
-        return Ok(());
-    }
-    let partition = esp_of(disk)?;
-    // Only this process and its children see the mount.
-    mount::mount("efivarfs", directory, "efivarfs", Options::DATA, "")?;
-    let added = write(directory, &partition);
-    let _ = mount::unmount(directory);
-    added
+    efi::with_variables(|directory| write(directory, &esp_of(disk)?)).map(drop)
 }
 
 fn esp_of(disk: &mut (impl Read + Seek)) -> io::Result<Partition> {
@@ -141,30 +127,16 @@ fn entries(directory: &Path) -> io::Result<BTreeMap<u16, Vec<u8>>> {
 }
 
 fn order(directory: &Path) -> io::Result<Vec<u16>> {
-    match get(directory, "BootOrder") {
-        Ok(value) => Ok(value
-            .chunks_exact(2)
-            .filter_map(|number| Some(u16::from_le_bytes(number.try_into().ok()?)))
-            .collect()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(error),
-    }
+    let value = get(directory, "BootOrder")?;
+    Ok(value.as_chunks().0.iter().copied().map(u16::from_le_bytes).collect())
 }
 
 fn get(directory: &Path, name: &str) -> io::Result<Vec<u8>> {
-    let mut value = fs::read(directory.join(format!("{name}-{GLOBAL}")))?;
-    Ok(value.split_off(ATTRIBUTES.len().min(value.len())))
+    efi::get(&efi::path(directory, name, GLOBAL))
 }
 
 fn set(directory: &Path, name: &str, value: &[u8]) -> io::Result<()> {
-    let value = [&ATTRIBUTES, value].concat();
-    // The kernel passes each write to the firmware, so it must be the whole value.
-    let mut file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(directory.join(format!("{name}-{GLOBAL}")))?;
-    file.write_all(&value)
+    efi::set(&efi::path(directory, name, GLOBAL), value)
 }
 
 #[cfg(test)]

@@ -1,0 +1,92 @@
+//! `slipway rollback`
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet::rollout::rollback::Rollback;
+use fleet::rollout::{Fleet, Report, upgrade};
+use serde_json::json;
+
+use super::confirm::confirm;
+use super::force::ForceArg;
+use super::target_args::ChangeArgs;
+use super::upgrade::report;
+use super::{preview, print, runtime};
+use crate::Context;
+
+/// Of each kind.
+const NAMES_MAX: usize = 10;
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Only print the order of the machines, and what would be lost, with --all
+    #[arg(long)]
+    dry_run: bool,
+    /// The snapshot from before a new minor version of Kubernetes, with --all. Default: that in the cluster's directory
+    #[arg(long, value_name = "FILE")]
+    snapshot: Option<PathBuf>,
+    /// Do not ask before a snapshot is restored
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    force: ForceArg,
+    #[command(flatten)]
+    target: ChangeArgs,
+}
+
+pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
+    let (selected, runtime) = (args.target.target()?, runtime()?);
+    let mut fleet = selected.fleet(context)?;
+    if args.target.is_all() {
+        runtime.block_on(fleet.check_api());
+        return all(args, &fleet, context);
+    }
+    ensure!(
+        !args.dry_run && args.snapshot.is_none(),
+        "--dry-run and --snapshot are for the whole cluster: use --all"
+    );
+    for machine in &selected.load()?.machines {
+        let version = runtime.block_on(async {
+            fleet.check_api().await;
+            fleet.change_one(machine, args.force.guard(), upgrade::roll_back(&fleet, machine)).await
+        });
+        let version = version.with_context(|| format!("rolling back {}", machine.name))?;
+        report(machine, &format!("runs version {version}"), context)?;
+    }
+    Ok(())
+}
+
+fn all(args: &Args, fleet: &Fleet, context: &Context) -> Result<()> {
+    let (directory, runtime) = (args.target.target()?.directory()?, runtime()?);
+    let rollback = runtime.block_on(Rollback::plan(fleet, &directory, args.snapshot.as_deref()))?;
+    if let Some((_, time)) = &rollback.restore {
+        let mut loss = format!(
+            "Kubernetes goes back by a minor version, with its snapshot of {time:.0}. All later changes of its objects are \
+             lost. The data in volumes does not go back."
+        );
+        for (kind, names) in runtime.block_on(rollback.newer_objects())? {
+            let shown = names[..names.len().min(NAMES_MAX)].join(", ");
+            write!(loss, "\n  new {kind} ({}): {shown}", names.len())?;
+        }
+        if args.dry_run || args.yes {
+            context.progress.note(&loss);
+        }
+        confirm(&loss, args.dry_run || args.yes)?;
+    }
+    if args.dry_run {
+        return preview::print(&runtime.block_on(rollback.preview())?, context);
+    }
+    let mut done = Report::default();
+    let outcome = runtime.block_on(rollback.run(&mut done));
+    for (name, version) in &done.done {
+        report(fleet.target.find(name)?, &format!("runs version {version}"), context)?;
+    }
+    outcome?;
+    let restored = rollback.restore.as_ref().map(|(path, _)| path);
+    match (context.json, restored) {
+        (true, _) => print::line(json!({ "rolled-back": done.done.len(), "restored": restored })),
+        (false, Some(path)) => print::line(format_args!("restored {}", path.display())),
+        (false, None) => print::line("no machine runs a version of the last upgrade any more"),
+    }
+}

@@ -1,0 +1,113 @@
+//! Switches a whole cluster off, so that power alone starts it again. No Node is cordoned, and no service stays stopped.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow};
+use machine_config::Part;
+use node_api::Verb;
+use node_api::reply::{Accepted, Version};
+use node_api::request::EndRequest;
+use progress::{Amount, Outcome};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::fleet::Fleet;
+use super::lock::Lock;
+use crate::node::fan_out::{self, Reply};
+use crate::node::{ApiRequest, Target};
+
+const SNAPSHOT: &str = "before-shutdown.db";
+/// Each part needs the later ones while it stops. The number is the share of the time, in percent, at which it must be off.
+const ORDER: [(Part, u32); 4] =
+    [(Part::Worker, 55), (Part::ControlPlane, 80), (Part::Etcd, 88), (Part::Lb, 92)];
+const SNAPSHOT_SHARE: u32 = 15;
+/// Longer than PID 1 waits for pods and services.
+const GROUP_WITHIN: Duration = Duration::from_secs(300);
+const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub struct Shutdown<'a> {
+    pub fleet: &'a Fleet,
+    pub end: EndRequest,
+    /// The time that a UPS leaves. The shutdown then goes on after any problem.
+    pub within: Option<Duration>,
+    pub started: Instant,
+}
+
+impl Shutdown<'_> {
+    fn deadline(&self, percent: u32) -> Instant {
+        self.within
+            .map_or_else(|| Instant::now() + GROUP_WITHIN, |within| self.started + within * percent / 100)
+    }
+
+    /// Refuses while another operator changes the cluster. Goes on without a snapshot, because etcd keeps its data.
+    pub async fn prepare(&self, directory: &Path) -> Result<()> {
+        let Fleet { api, operator, progress, .. } = self.fleet;
+        if let Some(api) = api.as_ref().filter(|_| self.within.is_none()) {
+            Lock::hold(api, operator.clone(), progress, async |_, _| Ok(())).await?;
+        }
+        let saving = timeout_at(self.deadline(SNAPSHOT_SHARE), self.fleet.save_snapshot(directory, SNAPSHOT));
+        if let Err(error) = saving.await.context("there is no time for it").flatten() {
+            progress.note(&format!("going on without a snapshot: {error:#}"));
+        }
+        Ok(())
+    }
+
+    /// Returns an error for each machine that did not get the order, or still answers.
+    pub async fn run(&self) -> Result<Vec<Reply<Accepted>>> {
+        let (mut replies, mut late) = (Vec::new(), Vec::new());
+        for (position, (_, share)) in ORDER.into_iter().enumerate() {
+            let mut group = self.fleet.target.clone();
+            group.machines.retain(|machine| turn(|part| self.fleet.has_part(machine, part)) == position);
+            let ordered = self.order(&group, &self.end).await?;
+            group.machines =
+                ordered.iter().filter(|(_, reply)| reply.is_ok()).map(|(it, _)| it.clone()).collect();
+            replies.extend(ordered);
+            if !group.machines.is_empty() {
+                self.wait(&mut group, self.deadline(share)).await;
+                self.order(&group, &EndRequest { now: true, ..self.end.clone() }).await?;
+                late.extend(group.machines);
+            }
+        }
+        let mut late = Target { machines: late, ..self.fleet.target.clone() };
+        if !late.machines.is_empty() {
+            self.wait(&mut late, self.deadline(100)).await;
+        }
+        for (_, reply) in replies.iter_mut().filter(|(machine, _)| late.find(&machine.name).is_ok()) {
+            *reply = Err(anyhow!("it is still shutting down"));
+        }
+        Ok(replies)
+    }
+
+    async fn order(&self, group: &Target, end: &EndRequest) -> Result<Vec<Reply<Accepted>>> {
+        Ok(fan_out::send(group, &ApiRequest::new(Verb::Shutdown).with_body(end)?, CONNECT_WITHIN).all().await)
+    }
+
+    /// Leaves the machines in `group` that still answer at the deadline.
+    async fn wait(&self, group: &mut Target, deadline: Instant) {
+        let task = self.fleet.progress.task("stop", &names(group), Amount::Unknown);
+        while !group.machines.is_empty() && Instant::now() < deadline {
+            sleep(POLL).await;
+            let asking =
+                fan_out::send::<Version>(group, &ApiRequest::new(Verb::Version), CONNECT_WITHIN).all();
+            let Ok(replies) = timeout_at(deadline, asking).await else { break };
+            group.machines =
+                replies.into_iter().filter(|(_, reply)| reply.is_ok()).map(|(it, _)| it).collect();
+        }
+        let left = (!group.machines.is_empty()).then(|| format!("no time is left for {}", names(group)));
+        task.finish(Outcome::Done(left.unwrap_or_default()));
+    }
+}
+
+/// A machine with several parts stops with its last one.
+fn turn(has: impl Fn(Part) -> bool) -> usize {
+    ORDER.iter().rposition(|(part, _)| has(*part)).unwrap_or(0)
+}
+
+fn names(group: &Target) -> String {
+    match group.machines.len() {
+        0..=5 => group.machines.iter().map(|machine| machine.name.as_str()).collect::<Vec<_>>().join(", "),
+        count => format!("{count} machines"),
+    }
+}
