@@ -43,7 +43,7 @@ const FAULTS: &str = r#"fn first_process(arguments: &[String]) -> ExitCode {
     }
 "#;
 const IN_INITRAMFS: &str = "/boot/initramfs/fault";
-const IN_SLOT: &str = "/fault";
+pub const IN_SLOT: &str = "/fault";
 
 /// For User-mode Linux.
 pub fn trials() -> Vec<Trial> {
@@ -78,7 +78,7 @@ fn trial(name: &str, test: fn() -> Result<()>) -> Trial {
 }
 
 /// Builds an update with a fault in `init`.
-fn faulty(setup: &Setup, fault: &str, place: &str) -> Result<PathBuf> {
+pub fn faulty(setup: &Setup, fault: &str, place: &str) -> Result<PathBuf> {
     changed(setup, |checkout| {
         change_file(checkout, "init/src/main.rs", FAULTS.lines().next().unwrap_or_default(), FAULTS)?;
         let file = format!("[[files.text]]\npath = \"{place}\"\ntext = \"{fault}\"\n\n[[files.text]]");
@@ -95,7 +95,7 @@ fn changed(setup: &Setup, change: impl FnOnce(&Path) -> Result<()>) -> Result<Pa
 }
 
 /// Builds an update without a fault, which trusts one more key than the disk image.
-fn good(setup: &Setup) -> Result<PathBuf> {
+pub fn good(setup: &Setup) -> Result<PathBuf> {
     let (own, other) = (Keys::of(&[])?, Keys::of(&[&text(&setup.path("keys"))])?);
     build(setup, "update", &own, &[&own, &other], &[])
 }
@@ -129,7 +129,7 @@ fn begin(setup: &Setup, machine: &Machine<'_>, update: &Path) -> Result<()> {
 }
 
 /// Upgrades to a version that the machine replaces without help.
-fn is_replaced(setup: &Setup, update: &Path) -> Result<()> {
+pub fn is_replaced(setup: &Setup, update: &Path) -> Result<()> {
     let (succeeded, printed) = slipway(setup, &["upgrade", &text(update)])?;
     ensure!(!succeeded && printed.contains("it crashed, hung"), "{printed}");
     Ok(())

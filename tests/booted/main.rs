@@ -18,6 +18,7 @@ mod fixed_mirror;
 mod ha;
 mod inspect;
 mod integrity;
+mod kexec;
 mod known_settings;
 mod life;
 mod links;
@@ -46,6 +47,7 @@ mod upgrade;
 mod user_data;
 mod volumes;
 mod web;
+mod whole_life;
 mod workloads;
 
 use std::process::ExitCode;
@@ -62,6 +64,7 @@ fn main() -> ExitCode {
         [
             vec![integrity::on_qemu()],
             bad_upgrade::on_qemu(),
+            kexec::trials(),
             single::trials(),
             machines::trials(),
             network_boot::trials(),
@@ -94,6 +97,7 @@ fn main() -> ExitCode {
             lost_nodes::trials(),
             rolling_upgrade::trials(),
             life::trials(),
+            whole_life::trials(),
             changes::trials(),
             trials::trials(),
             disasters::trials(),

@@ -140,6 +140,7 @@ impl Machine {
 
 fn member(name: &str) -> EtcdMember {
     EtcdMember {
+        is_named: true,
         id: name.to_owned(),
         version: "3.6.17".to_owned(),
         has_leader: true,
@@ -247,7 +248,7 @@ impl Large {
         let plan = Plan::parse(&large.text, &Catalog::shipped().unwrap()).unwrap();
         create::create(&plan, &large.text, &large.cluster(), Some(&large.key()), Timestamp::now()).unwrap();
         let machines = start(&large.cluster(), &large.key(), &large.connections);
-        let ports = LabPorts { machines, kubernetes: None };
+        let ports = LabPorts { machines, ..LabPorts::default() };
         large.site = Site::Lab { name: "large".to_owned(), ports: Some(ports) };
         large
     }

@@ -4,6 +4,7 @@ mod apply;
 mod encrypt;
 mod example;
 mod kubeconfig;
+mod moving;
 mod renew;
 mod rotate;
 
@@ -42,6 +43,8 @@ enum Verb {
     New(New),
     /// Give machines the configs that an edited cluster.toml asks for
     Apply(apply::Args),
+    /// Give machines the other addresses of an edited cluster.toml. They keep their Nodes, volumes and members of etcd
+    Move(moving::Args),
     /// Renew all configs, the administrator's certificates and the nodes' join tokens
     Renew(renew::Args),
     /// Replace a secret while the cluster keeps running
@@ -105,6 +108,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         Verb::Example(args) => example::run(&args, context),
         Verb::New(args) => new(args, context),
         Verb::Apply(args) => apply::run(&args, context),
+        Verb::Move(args) => moving::run(&args, context),
         Verb::Renew(args) => renew::run(&args, context),
         Verb::Rotate(args) => rotate::run(&args, context),
         Verb::Kubeconfig(args) => kubeconfig::run(&args, context),

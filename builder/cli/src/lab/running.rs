@@ -1,6 +1,7 @@
 //! The labs of this user, with their clusters and the forwarded ports of their APIs.
 
 use std::fs;
+use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
@@ -77,6 +78,7 @@ fn ports(labs: &Labs, name: &LabName) -> Option<LabPorts> {
     Some(LabPorts {
         machines: status.forwards.iter().filter_map(machine).collect(),
         kubernetes: status.forwards.iter().find(|forward| forward.name == setup::API).map(|api| api.host),
+        addresses: status.forwards.iter().map(|forward| (forward.target.into(), forward.host)).collect(),
     })
 }
 
@@ -89,6 +91,16 @@ pub fn with_cluster<'a>(labs: &'a [ClusterLab], cluster: &Path) -> Option<&'a Cl
 /// Where the cluster in this directory runs.
 pub fn site(cluster: &Path) -> Result<Site> {
     Ok(with_cluster(&list(Some(cluster))?, cluster).map_or(Site::Real, ClusterLab::site))
+}
+
+/// Lets commands reach more addresses in the running lab of a cluster, if there is one.
+pub fn forward(cluster: &Path, mut targets: impl Iterator<Item = SocketAddrV4>) -> Result<()> {
+    let all = list(None)?;
+    let Some(lab) = with_cluster(&all, cluster).filter(|lab| lab.ports.is_some()) else { return Ok(()) };
+    let mut client = labs()?.open(&lab.name)?;
+    targets.try_for_each(|target| {
+        client.forward(target).map(drop).with_context(|| format!("reaching {target} in the lab"))
+    })
 }
 
 /// Gives a kubeconfig the port of the lab that runs the cluster, if there is one.

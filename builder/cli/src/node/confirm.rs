@@ -5,7 +5,7 @@ use std::io::{IsTerminal, stdin};
 use anyhow::{Context as _, Result, bail};
 
 /// Says what will be lost, and returns if the operator agrees. `yes` stands for `--yes`.
-pub(super) fn confirm(loss: &str, yes: bool) -> Result<()> {
+pub(crate) fn confirm(loss: &str, yes: bool) -> Result<()> {
     if yes {
         return Ok(());
     }

@@ -7,7 +7,7 @@ mod boot_times;
 mod capture;
 mod certs;
 mod conditions;
-mod confirm;
+pub(crate) mod confirm;
 mod dashboard;
 mod debug;
 mod disk;

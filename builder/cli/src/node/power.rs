@@ -96,16 +96,16 @@ pub(super) fn run_shutdown(
     if !args.target.is_all() || args.now {
         return run(args, Verb::Shutdown, &args.request(), context);
     }
-    let (selected, started) = (args.target.target()?, tokio::time::Instant::now());
+    let selected = args.target.target()?;
     let mut fleet = selected.fleet(context)?;
     let replies = runtime()?.block_on(async {
         match within.is_none() && args.force.guard() == Guard::Quorum {
             true => fleet.check_api().await,
             false => fleet.api = None,
         }
-        let shutdown = Shutdown { fleet: &fleet, end: args.request(), within: *within, started };
-        shutdown.prepare(&selected.directory()?).await?;
-        shutdown.run().await
+        let shutdown = Shutdown::new(&fleet, args.request(), *within);
+        shutdown.prepare(&selected.directory()?, "before-shutdown.db").await?;
+        shutdown.run(Verb::Shutdown).await
     })?;
     if context.json {
         return show::json_of(&replies, &fleet.target);

@@ -111,10 +111,7 @@ impl Cluster<'_> {
         let serials: BTreeMap<String, u64> =
             staying.map(|config| (config.header.machine.to_string(), config.header.serial)).collect();
         let change = async |machine: &Machine| {
-            let name: MachineName = machine.name.parse().context("reading a machine's name")?;
-            let path = directory::config_path(&self.directory, &name);
-            let envelope =
-                fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
+            let envelope = self.envelope(machine)?;
             let running = ask(&fleet.target, machine, Verb::Config).await.map_err(Failure::NoAnswer)?;
             self.check_before_delivery(&running)?;
             let outcome = configure(&fleet.target, machine, envelope, &fleet.progress).await?;
@@ -179,6 +176,13 @@ impl Cluster<'_> {
             );
         }
         Ok(())
+    }
+
+    /// The latest signed config.
+    pub(super) fn envelope(&self, machine: &Machine) -> Result<String> {
+        let name: MachineName = machine.name.parse().context("reading a machine's name")?;
+        let path = directory::config_path(&self.directory, &name);
+        fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
     }
 
     /// The machines that answer.

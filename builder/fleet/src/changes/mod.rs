@@ -11,6 +11,7 @@ mod ca;
 mod deliver;
 mod encrypt;
 mod members;
+mod moving;
 mod objects;
 mod review;
 mod rotate;
@@ -31,12 +32,13 @@ use trust::signing::SigningKey;
 use crate::cluster::create::{write_admin, write_inventory};
 use crate::cluster::history::History;
 use crate::cluster::node_api::Inventory;
-use crate::cluster::update::{Configs, new_configs};
+use crate::cluster::update::{Configs, moved, new_configs};
 use crate::cluster::{Plan, Secrets, admin, directory, git, keys, manifests, passwords, text};
 use crate::node::{Site, Target};
 use crate::rollout::{Goal, Preview};
 
 pub use encrypt::Encryption;
+pub use moving::{Move, MoveOptions};
 pub use review::Review;
 pub use rotate::Secret;
 
@@ -74,6 +76,8 @@ pub struct Cluster<'a> {
     changes_objects: bool,
     /// The last rollout has waited for the Kubernetes API in vain.
     lacks_api: Cell<bool>,
+    /// During a move: where the machines answer.
+    located: Option<Target>,
     /// Ends with this process.
     _lock: File,
 }
@@ -133,12 +137,16 @@ impl<'a> Cluster<'a> {
             overwrites: false,
             changes_objects: false,
             lacks_api: Cell::new(false),
+            located: None,
             _lock: lock,
         })
     }
 
     /// The configs that an edited description asks for. With `resets_removed`, machines that leave lose their data.
     pub fn edited(&mut self, resets_removed: bool) -> Result<Vec<MachineConfig>> {
+        if let Some(name) = moved(&self.plan, &self.current).first() {
+            bail!("{name} cannot change its address by apply: use slipway cluster move");
+        }
         self.resets_removed = resets_removed;
         self.secrets.complete(&self.plan)?;
         self.warn_of_passwords()?;
@@ -223,10 +231,7 @@ impl<'a> Cluster<'a> {
         if self.current.values().any(is_outdated) {
             self.write_admin()?;
         }
-        if let Some(first) = configs.first() {
-            self.history.add(&first.header);
-            self.history.write(&self.directory.join(directory::MACHINES))?;
-        }
+        self.write_history(&configs)?;
         let (mut new, mut relabelled) = (Vec::new(), BTreeMap::new());
         for config in configs {
             directory::write_config(&self.directory, &config, &self.key)?;
@@ -255,6 +260,13 @@ impl<'a> Cluster<'a> {
         self.save_for_git()
     }
 
+    /// Before the configs themselves.
+    fn write_history(&mut self, configs: &[MachineConfig]) -> Result<()> {
+        let Some(first) = configs.first() else { return Ok(()) };
+        self.history.add(&first.header);
+        self.history.write(&self.directory.join(directory::MACHINES))
+    }
+
     fn save_for_git(&self) -> Result<()> {
         if self.secrets.recipients.is_empty() {
             return Ok(());
@@ -268,7 +280,7 @@ impl<'a> Cluster<'a> {
 
     /// The machines, with the latest credentials.
     fn target(&self) -> Result<Target> {
-        Target::load(&self.directory, None, &[], self.around.site)
+        self.located.clone().map_or_else(|| Target::load(&self.directory, None, &[], self.around.site), Ok)
     }
 
     fn control_planes(&self) -> Vec<MachineName> {

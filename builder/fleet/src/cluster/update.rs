@@ -7,6 +7,7 @@ use machine_config::link::Traffic;
 use machine_config::machine::Header;
 use machine_config::{MachineConfig, MachineName, Part};
 
+use super::description::PlannedMachine;
 use super::issue::{self, IssueError};
 use super::{Plan, Secrets, manifests};
 
@@ -42,7 +43,10 @@ pub fn new_configs(
     if !renew {
         configs.retain_mut(|config| {
             let Some(old) = current.get(&config.header.machine) else { return true };
-            if old.api.ca == config.api.ca {
+            // The certificate has the address.
+            if old.api.ca == config.api.ca
+                && old.address_for(Traffic::NodeApi) == config.address_for(Traffic::NodeApi)
+            {
                 config.api = old.api.clone();
             }
             !is_same(old, config)
@@ -61,6 +65,17 @@ fn is_same(old: &MachineConfig, new: &MachineConfig) -> bool {
     *old == MachineConfig { header, ..new.clone() }
 }
 
+/// The machines that operators or other machines would find at another address.
+pub fn moved<'a>(plan: &'a Plan, current: &Configs) -> Vec<&'a MachineName> {
+    let has_moved = |machine: &&PlannedMachine| {
+        let new = (machine.address, plan.network.member(machine).address_for(Traffic::NodeApi));
+        current
+            .get(&machine.name)
+            .is_some_and(|old| (old.network.address, old.address_for(Traffic::NodeApi)) != new)
+    };
+    plan.machines.iter().filter(has_moved).map(|machine| &machine.name).collect()
+}
+
 /// Changes that machines cannot apply.
 pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
     let mut found = Vec::new();
@@ -74,16 +89,12 @@ pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
                 old.header.role, machine.role
             ));
         }
-        if old.network.address != machine.address {
-            found.push(format!("{name} cannot change its address from {}: {again}", old.network.address));
-            continue;
-        }
-        let etcd = machine.parts.contains(&Part::Etcd).then_some(Traffic::Etcd);
-        for traffic in etcd.into_iter().chain([Traffic::NodeApi]) {
-            let address = old.address_for(traffic);
-            if address != plan.network.member(machine).address_for(traffic) {
-                found.push(format!("{name} cannot change its address for {traffic} from {address}: {again}"));
-            }
+        let member = plan.network.member(machine);
+        let (from, to) = (old.address_for(Traffic::Etcd), member.address_for(Traffic::Etcd));
+        let is_first_address = (from, to) == (old.network.address, machine.address);
+        if machine.parts.contains(&Part::Etcd) && from != to && !is_first_address {
+            found
+                .push(format!("{name} cannot change its address for {} from {from}: {again}", Traffic::Etcd));
         }
     }
     let Some(old) = latest(current) else { return found };
@@ -231,7 +242,6 @@ mod tests {
             let found = made.objections(from, to);
             assert!(found.iter().any(|text| text.contains(because)), "{found:?}");
         };
-        refused("10.77.0.13", "10.77.0.99", "w1 cannot change its address");
         refused("gateway =", "pods = \"10.9.0.0/16\"\ngateway =", "subnet of pods");
         refused("name = \"etcd1\"", "name = \"etcd2\"", "if etcd1 works, add etcd2 first");
         refused("[kubernetes]", "[kubernetes]\nnetwork-plugin = \"none\"", "network plugin cannot change");

@@ -23,6 +23,8 @@ pub struct LabPorts {
     /// The node API of each machine in the lab.
     pub machines: BTreeMap<String, SocketAddr>,
     pub kubernetes: Option<SocketAddr>,
+    /// By the address in the lab. These come first, because a machine may have moved since the lab's start.
+    pub addresses: BTreeMap<SocketAddr, SocketAddr>,
 }
 
 /// Why a command has no machine to connect to.
@@ -40,14 +42,17 @@ impl Site {
     /// The address of a machine's node API. `own` is the one in the cluster's description.
     pub fn node_api(&self, machine: &str, own: SocketAddr) -> Result<SocketAddr, OutsideLab> {
         let Some((lab, ports)) = self.lab()? else { return Ok(own) };
-        ports.machines.get(machine).copied().ok_or_else(|| OutsideLab::Machine { lab: lab.to_owned() })
+        let first = ports.machines.get(machine);
+        first
+            .map(|first| *ports.addresses.get(&own).unwrap_or(first))
+            .ok_or_else(|| OutsideLab::Machine { lab: lab.to_owned() })
     }
 
     /// `HOST:PORT` of the Kubernetes API. `own` is the one in the kubeconfig.
     pub fn kubernetes(&self, own: String) -> Result<String, OutsideLab> {
         let Some((lab, ports)) = self.lab()? else { return Ok(own) };
         let port = ports.kubernetes.ok_or_else(|| OutsideLab::Kubernetes { lab: lab.to_owned() })?;
-        Ok(port.to_string())
+        Ok(own.parse().ok().and_then(|own| ports.addresses.get(&own)).unwrap_or(&port).to_string())
     }
 
     fn lab(&self) -> Result<Option<(&str, &LabPorts)>, OutsideLab> {
@@ -70,7 +75,7 @@ mod tests {
         assert_eq!((Site::Real.node_api("w1", own), Site::Real.kubernetes(api())), (Ok(own), Ok(api())));
 
         let forward: SocketAddr = "127.0.0.1:4000".parse().unwrap();
-        let mut ports = LabPorts { machines: [("lb1".to_owned(), forward)].into(), kubernetes: None };
+        let mut ports = LabPorts { machines: [("lb1".to_owned(), forward)].into(), ..LabPorts::default() };
         let lab = |ports| Site::Lab { name: "demo".to_owned(), ports };
         let partial = lab(Some(ports.clone()));
         assert_eq!(partial.node_api("lb1", own), Ok(forward));

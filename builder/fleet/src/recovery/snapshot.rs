@@ -130,6 +130,7 @@ mod tests {
             has_leader: true,
             is_leader,
             is_learner: false,
+            is_named: true,
             members: vec![],
             size_bytes: 0,
             used_bytes: 0,

@@ -249,6 +249,21 @@ impl Fleet {
         Ok(())
     }
 
+    /// Moves the work of these machines to others.
+    pub(crate) async fn make_way(&self, machines: &[node::Machine]) -> Result<()> {
+        for machine in machines {
+            self.hand_over_etcd(machine).await?;
+            if let Some(api) = &self.api
+                && drain::is_useful(&api.nodes().await?, &machine.name)
+            {
+                let task = self.progress.task("drain", &machine.name, Amount::Unknown);
+                drain::drain(api, &machine.name).await?;
+                task.finish(Outcome::Done(String::new()));
+            }
+        }
+        Ok(())
+    }
+
     /// Moves the machine's work to others, and lets it return after `booted`.
     pub(super) async fn restart<T>(
         &self,
@@ -256,14 +271,7 @@ impl Fleet {
         boot: impl Future<Output = Result<()>>,
         booted: impl AsyncFnOnce() -> Result<T>,
     ) -> Result<T> {
-        self.hand_over_etcd(machine).await?;
-        if let Some(api) = &self.api
-            && drain::is_useful(&api.nodes().await?, &machine.name)
-        {
-            let task = self.progress.task("drain", &machine.name, Amount::Unknown);
-            drain::drain(api, &machine.name).await?;
-            task.finish(Outcome::Done(String::new()));
-        }
+        self.make_way(slice::from_ref(machine)).await?;
         let outcome = match boot.await {
             Ok(()) => booted().await,
             Err(error) if error.is::<Refused>() => Err(error),

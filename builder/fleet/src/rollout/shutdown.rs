@@ -16,7 +16,6 @@ use super::lock::Lock;
 use crate::node::fan_out::{self, Reply};
 use crate::node::{ApiRequest, Target};
 
-const SNAPSHOT: &str = "before-shutdown.db";
 /// Each part needs the later ones while it stops. The number is the share of the time, in percent, at which it must be off.
 const ORDER: [(Part, u32); 4] =
     [(Part::Worker, 55), (Part::ControlPlane, 80), (Part::Etcd, 88), (Part::Lb, 92)];
@@ -28,45 +27,49 @@ const POLL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub struct Shutdown<'a> {
-    pub fleet: &'a Fleet,
-    pub end: EndRequest,
-    /// The time that a UPS leaves. The shutdown then goes on after any problem.
-    pub within: Option<Duration>,
-    pub started: Instant,
+    fleet: &'a Fleet,
+    end: EndRequest,
+    within: Option<Duration>,
+    started: Instant,
 }
 
-impl Shutdown<'_> {
+impl<'a> Shutdown<'a> {
+    /// `within` is the time that a UPS leaves. The shutdown then goes on after any problem.
+    pub fn new(fleet: &'a Fleet, end: EndRequest, within: Option<Duration>) -> Self {
+        Self { fleet, end, within, started: Instant::now() }
+    }
+
     fn deadline(&self, percent: u32) -> Instant {
         self.within
             .map_or_else(|| Instant::now() + GROUP_WITHIN, |within| self.started + within * percent / 100)
     }
 
     /// Refuses while another operator changes the cluster. Goes on without a snapshot, because etcd keeps its data.
-    pub async fn prepare(&self, directory: &Path) -> Result<()> {
+    pub async fn prepare(&self, directory: &Path, snapshot: &str) -> Result<()> {
         let Fleet { api, operator, progress, .. } = self.fleet;
         if let Some(api) = api.as_ref().filter(|_| self.within.is_none()) {
             Lock::hold(api, operator.clone(), progress, async |_, _| Ok(())).await?;
         }
-        let saving = timeout_at(self.deadline(SNAPSHOT_SHARE), self.fleet.save_snapshot(directory, SNAPSHOT));
+        let saving = timeout_at(self.deadline(SNAPSHOT_SHARE), self.fleet.save_snapshot(directory, snapshot));
         if let Err(error) = saving.await.context("there is no time for it").flatten() {
             progress.note(&format!("going on without a snapshot: {error:#}"));
         }
         Ok(())
     }
 
-    /// Returns an error for each machine that did not get the order, or still answers.
-    pub async fn run(&self) -> Result<Vec<Reply<Accepted>>> {
+    /// `verb` is a shutdown or a reboot. Returns an error for each machine that did not get the order, or still answers.
+    pub async fn run(&self, verb: Verb) -> Result<Vec<Reply<Accepted>>> {
         let (mut replies, mut late) = (Vec::new(), Vec::new());
         for (position, (_, share)) in ORDER.into_iter().enumerate() {
             let mut group = self.fleet.target.clone();
             group.machines.retain(|machine| turn(|part| self.fleet.has_part(machine, part)) == position);
-            let ordered = self.order(&group, &self.end).await?;
+            let ordered = self.order(verb, &group, &self.end).await?;
             group.machines =
                 ordered.iter().filter(|(_, reply)| reply.is_ok()).map(|(it, _)| it.clone()).collect();
             replies.extend(ordered);
             if !group.machines.is_empty() {
                 self.wait(&mut group, self.deadline(share)).await;
-                self.order(&group, &EndRequest { now: true, ..self.end.clone() }).await?;
+                self.order(verb, &group, &EndRequest { now: true, ..self.end.clone() }).await?;
                 late.extend(group.machines);
             }
         }
@@ -80,8 +83,8 @@ impl Shutdown<'_> {
         Ok(replies)
     }
 
-    async fn order(&self, group: &Target, end: &EndRequest) -> Result<Vec<Reply<Accepted>>> {
-        Ok(fan_out::send(group, &ApiRequest::new(Verb::Shutdown).with_body(end)?, CONNECT_WITHIN).all().await)
+    async fn order(&self, verb: Verb, group: &Target, end: &EndRequest) -> Result<Vec<Reply<Accepted>>> {
+        Ok(fan_out::send(group, &ApiRequest::new(verb).with_body(end)?, CONNECT_WITHIN).all().await)
     }
 
     /// Leaves the machines in `group` that still answer at the deadline.

@@ -122,9 +122,9 @@ fn reason(stderr: &str) -> String {
     last.trim_start_matches("Error: ").to_owned()
 }
 
-/// The URL by which other members know the member at this address.
-pub(super) fn peer_url(address: Ipv4Addr) -> String {
-    format!("https://{address}:{PEER_PORT}")
+/// The URL by which other members know the member with this address or name.
+pub(super) fn peer_url(host: impl std::fmt::Display) -> String {
+    format!("https://{host}:{PEER_PORT}")
 }
 
 /// An ID as etcdctl expects it.

@@ -9,6 +9,7 @@ mod copies;
 mod decision;
 mod marker;
 mod outcome;
+mod peer_name;
 mod peers;
 mod recover;
 mod removal;

@@ -132,6 +132,9 @@ impl Status {
 
     pub(super) fn reply(&self, members: Vec<Member>) -> EtcdMember {
         EtcdMember {
+            is_named: members
+                .iter()
+                .any(|member| member.id == self.id() && super::peer_name::is_named(member)),
             id: hex(self.id()),
             version: self.version.clone(),
             has_leader: self.leader != 0,

@@ -13,7 +13,7 @@ use super::copies::{self, Copies};
 use super::marker::Marker;
 use super::outcome::text;
 use super::status::QUORUM_PATIENCE;
-use super::{restore, server, settings, snapshots, status};
+use super::{peer_name, restore, server, settings, snapshots, status};
 use crate::machine::MachineError;
 use crate::socket;
 use node_common::etcd::SOCKET;
@@ -93,6 +93,10 @@ fn look(
         return Ok(JOIN_POLL);
     }
     let mut problems = status.problems();
+    if let Err(error) = peer_name::keep(status.id()) {
+        // The member works without its name, and the next look tries again.
+        tracing::warn!(error, "naming the etcd member");
+    }
     remove_old_restore().map_err(text)?;
     let latest = snapshots::list().into_iter().next().map(|snapshot| snapshot.name);
     let uptime = Duration::from_millis(Monotonic::now().millis());

@@ -25,6 +25,9 @@ wire! {
         pub is_learner: bool,
         /// Names of the cluster's members. Empty without a quorum, and while this member is a learner
         pub members: Vec<String>,
+        /// Whether the others know this member by its name, so that its address may change
+        #[serde(default)]
+        pub is_named: bool,
         pub size_bytes: u64,
         /// Space in use; `slipway etcd defrag` releases the rest
         pub used_bytes: u64,
