@@ -28,6 +28,8 @@ pub const CONFIG_BYTES_MAX: usize = 1024 * 1024;
 pub const BODY_WITHIN: Duration = Duration::from_secs(10);
 /// For the start of a reply.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// For loading the next kernel before a reboot.
+pub const KEXEC_WITHIN: Duration = Duration::from_secs(20);
 /// For requests that work on all data of etcd.
 pub const ETCD_ANSWER_WITHIN: Duration = Duration::from_secs(600);
 /// For a slow disk with many partitions.

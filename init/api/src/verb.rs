@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::limits::{
-    ANSWER_WITHIN, ETCD_ANSWER_WITHIN, PROBE_ANSWER_WITHIN, UPGRADE_ANSWER_WITHIN, WIPE_ANSWER_WITHIN,
+    ANSWER_WITHIN, ETCD_ANSWER_WITHIN, KEXEC_WITHIN, PROBE_ANSWER_WITHIN, UPGRADE_ANSWER_WITHIN, WIPE_ANSWER_WITHIN,
 };
 use crate::role::Role;
 
@@ -68,6 +68,7 @@ macro_rules! table {
             pub const fn answer_within(self) -> Duration {
                 match self {
                     Self::EtcdDefrag | Self::EtcdRecover | Self::EtcdRemove | Self::EtcdSnapshot | Self::EtcdUpload => ETCD_ANSWER_WITHIN,
+                    Self::Reboot | Self::UpgradeBoot => KEXEC_WITHIN.saturating_add(ANSWER_WITHIN),
                     Self::Probe => PROBE_ANSWER_WITHIN,
                     Self::WipeDisk => WIPE_ANSWER_WITHIN,
                     Self::UpgradeOffer | Self::UpgradeWrite | Self::UpgradeRollback => UPGRADE_ANSWER_WITHIN,

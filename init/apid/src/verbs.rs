@@ -226,7 +226,7 @@ impl Api {
 
     /// Without the agent, or with a disk that hangs, the machine reboots by its firmware.
     async fn load_next_kernel(&self) {
-        let _ = tokio::time::timeout(std::time::Duration::from_secs(8), self.kexec.ask::<()>(&())).await;
+        let _ = tokio::time::timeout(node_api::limits::KEXEC_WITHIN, self.kexec.ask::<()>(&())).await;
     }
 
     /// Selects another system for the next boot, and reboots.

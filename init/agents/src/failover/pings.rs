@@ -64,8 +64,12 @@ impl Pings {
         let request = icmp::request(self.id, 0, Echo::default().bytes);
         for addresses in due.chunks(PINGS_AT_ONCE) {
             for address in addresses {
-                // Without a route, the node is silent. Other control planes and the TCP check tell whether it is lost.
-                let _ = self.socket.send_to(&request, (*address, 0));
+                // A ping that was not sent is not missed. Those to many lost nodes can fill the socket's buffer.
+                if self.socket.send_to(&request, (*address, 0)).is_err()
+                    && let Some(Peer { missed: Some(missed), .. }) = peers.get_mut(address)
+                {
+                    *missed = missed.saturating_sub(1);
+                }
             }
             self.receive(peers);
         }

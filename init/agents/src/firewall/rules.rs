@@ -164,6 +164,7 @@ mod tests {
                 NODE_API,
                 "tcp dport { 6443, 8404 } accept comment \"haproxy\"",
                 "ip saddr { 10.77.0.10 } ip protocol 112 accept comment \"VRRP\"",
+                "ip saddr { 10.77.0.10 } udp dport 7444 accept comment \"connections\"",
             ]
         );
     }

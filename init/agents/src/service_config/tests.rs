@@ -494,8 +494,9 @@ fn services_that_the_config_does_not_use_are_off() {
         let off = overlays.filter(|file| Overlay::decode(&file.bytes).unwrap().off);
         off.map(|file| file.path.file_name().unwrap().to_string_lossy().into_owned()).collect::<Vec<_>>()
     };
-    assert_eq!(off(&config), ["debug"]);
+    assert_eq!(off(&config), ["debug", "kexec"]);
     config.system.debug_until = Some(jiff::civil::date(2027, 1, 31));
+    config.system.kexec = true;
     assert_eq!(off(&config), [""; 0]);
     config.cluster.kubernetes.kube_proxy = Included(false);
     assert_eq!(off(&config), ["kube-proxy"]);
@@ -513,4 +514,20 @@ fn flannel_uses_the_port_of_the_config_and_older_machines_refuse_another_one() {
     assert_eq!((port(&config), config.oldest_schema()), (Some(8472), 1));
     config.cluster.kubernetes.vxlan_port = 4790.try_into().unwrap();
     assert_eq!((port(&config), config.oldest_schema()), (Some(4790), 4));
+}
+
+#[test]
+fn one_key_restores_the_defaults_of_kubernetes() {
+    let mut config = config(Part::ControlPlane);
+    let mut second = config.cluster.machines[2].clone();
+    (second.name, second.address) = ("cp2".parse().unwrap(), [10, 77, 0, 99].into());
+    config.cluster.machines.push(second);
+    let all = |config: &MachineConfig| {
+        let files = render(config, NodeIdentity::None).files;
+        let text: String = files.iter().map(|file| String::from_utf8_lossy(&file.bytes)).collect();
+        ["400ms", "ReleaseLeaderElectionLockOnExit", crate::runc::PATH].map(|word| text.contains(word))
+    };
+    assert_eq!(all(&config), [true; 3]);
+    config.cluster.kubernetes.fast_failover = Included(false);
+    assert_eq!(all(&config), [false; 3]);
 }

@@ -70,7 +70,7 @@ pub(super) const DIRECTORIES: [&str; 4] =
     ["/run/slipway", "/run/slipway/etc", "/run/slipway/overlays", "/run/lock"];
 
 /// Kernel settings, by their path below /proc/sys. Set again when drivers were loaded, because modules add settings.
-pub(super) const SYSCTLS: [(&str, &str, Need); 43] = [
+pub(super) const SYSCTLS: [(&str, &str, Need); 45] = [
     // The kubelet refuses to start with others (protectKernelDefaults).
     ("vm/overcommit_memory", "1", Need::Required),
     ("vm/panic_on_oom", "0", Need::Required),
@@ -99,6 +99,9 @@ pub(super) const SYSCTLS: [(&str, &str, Need); 43] = [
     ("kernel/pid_max", "4194304", Need::Required),
     ("kernel/threads-max", "524288", Need::Optional),
     ("vm/max_map_count", "262144", Need::Required),
+    // Control planes ping all nodes. By default, the kernel remembers only 1024 neighbours.
+    ("net/ipv4/neigh/default/gc_thresh2", "8192", Need::Optional),
+    ("net/ipv4/neigh/default/gc_thresh3", "16384", Need::Optional),
     ("net/core/somaxconn", "32768", Need::Required),
     // Otherwise messages of a failing boot are rate-limited.
     ("kernel/printk_devkmsg", "on", Need::Optional),
