@@ -28,12 +28,16 @@ jobs:
           - firmware
           - inspect
           - install
+          - kexec
           - lifecycle
+          - lost-nodes
+          - minor-versions
           - networks
           - patches
           - release
           - rolling-upgrades
           - trials
+          - whole-life
     uses: ./.github/workflows/xtask.yml
     with:
       arguments: test --suite ${{ matrix.suite }}
