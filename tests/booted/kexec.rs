@@ -58,7 +58,7 @@ fn secure_boot() -> Result<()> {
     setup.build_signed_image()?;
     let machine = setup.boot_by_firmware(&[], &["--boot", "disk", "--secure-boot"])?;
     machine.wait_for_line(&["machine: up"], 0)?;
-    let why = || slipway(&setup, &["logs", "init", "--boot", "1", "--grep", "kexec"]).map(|(_, log)| log);
+    let why = || slipway(&setup, &["logs", "kexec", "--boot", "1"]).map(|(_, log)| log);
     ensure!(
         !jumps(&machine, "the first reboot", || reboot(&setup, &[]))?,
         "the kernel has no key for the next one"

@@ -29,7 +29,7 @@ pub const BODY_WITHIN: Duration = Duration::from_secs(10);
 /// For the start of a reply.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// For loading the next kernel before a reboot.
-pub const KEXEC_WITHIN: Duration = Duration::from_secs(20);
+pub const KEXEC_WITHIN: Duration = Duration::from_secs(60);
 /// For requests that work on all data of etcd.
 pub const ETCD_ANSWER_WITHIN: Duration = Duration::from_secs(600);
 /// For a slow disk with many partitions.

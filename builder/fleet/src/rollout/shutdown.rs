@@ -1,5 +1,6 @@
 //! Switches a whole cluster off, so that power alone starts it again. No Node is cordoned, and no service stays stopped.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -90,13 +91,19 @@ impl<'a> Shutdown<'a> {
     /// Leaves the machines in `group` that still answer at the deadline.
     async fn wait(&self, group: &mut Target, deadline: Instant) {
         let task = self.fleet.progress.task("stop", &names(group), Amount::Unknown);
+        let mut missed = BTreeSet::new();
         while !group.machines.is_empty() && Instant::now() < deadline {
             sleep(POLL).await;
             let asking =
                 fan_out::send::<Version>(group, &ApiRequest::new(Verb::Version), CONNECT_WITHIN).all();
             let Ok(replies) = timeout_at(deadline, asking).await else { break };
-            group.machines =
-                replies.into_iter().filter(|(_, reply)| reply.is_ok()).map(|(it, _)| it).collect();
+            let silent = replies.into_iter().filter(|(_, reply)| reply.is_err());
+            let silent: BTreeSet<String> = silent.map(|(machine, _)| machine.name).collect();
+            // Twice, because a machine that stops its pods is busy.
+            group
+                .machines
+                .retain(|machine| !silent.contains(&machine.name) || !missed.contains(&machine.name));
+            missed = silent;
         }
         let left = (!group.machines.is_empty()).then(|| format!("no time is left for {}", names(group)));
         task.finish(Outcome::Done(left.unwrap_or_default()));

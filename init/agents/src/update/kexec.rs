@@ -34,13 +34,16 @@ pub fn run() -> Result<(), FileError> {
         if socket::receive::<()>(&mut BufReader::new(&client)).is_err() {
             continue;
         }
-        match load() {
-            Ok(version) => notifier.status(&format!("kexec starts version {version}")),
+        let outcome = match load() {
+            Ok(version) => format!("kexec starts version {version}"),
             Err(error) => {
                 let _ = node_sys::kexec::unload();
-                notifier.status(&format!("rebooting by the firmware: {error}"));
+                format!("rebooting by the firmware: {error}")
             }
-        }
+        };
+        // The status reaches only the console, and operators ask after the reboot.
+        tracing::info!("{outcome}");
+        notifier.status(&outcome);
         let _ = socket::send(&client, &Ok::<(), String>(()));
     }
     Ok(())

@@ -13,7 +13,7 @@ use node_api::reply::Config;
 use super::super::Cluster;
 use crate::cluster::create::write_inventory;
 use crate::cluster::node_api::{DIRECTORY, Inventory, MACHINES_FILE};
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Target, fan_out};
+use crate::node::{ApiRequest, CONNECT_TIMEOUT, Machine, Target, fan_out};
 
 /// The list of machines before the last move.
 const FORMER_FILE: &str = "machines-before-move.toml";
@@ -46,9 +46,7 @@ impl Cluster<'_> {
             for machine in target.machines.iter().filter(|machine| !running.contains_key(&machine.name)) {
                 let address =
                     candidates.get(&machine.name).map(|own| self.around.site.node_api(&machine.name, *own));
-                tried
-                    .machines
-                    .extend(address.map(|address| crate::node::Machine { address, ..machine.clone() }));
+                tried.machines.extend(address.map(|address| Machine { address, ..machine.clone() }));
             }
             let replies =
                 fan_out::send::<Config>(&tried, &ApiRequest::new(Verb::Config), CONNECT_TIMEOUT).all().await;

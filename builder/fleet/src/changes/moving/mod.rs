@@ -19,11 +19,10 @@ use node_api::Verb;
 use node_api::reply::{ConfigChange, Etcd};
 use node_api::request::EndRequest;
 use progress::{Amount, Outcome};
-use tokio::time::Instant;
 
 use super::Cluster;
 use crate::cluster::directory;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Machine, Target, fan_out};
+use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
 use crate::rollout::configure::configure;
 use crate::rollout::shutdown::Shutdown;
 use crate::rollout::{Failure, Fleet, Goal, Report};
@@ -180,7 +179,7 @@ impl Cluster<'_> {
 
     async fn stage(&self, target: &Target, machine: &Machine) -> Result<String> {
         let request = ApiRequest::new(Verb::Configure).with_text(self.envelope(machine)?);
-        let mut connection = crate::node::Connection::open(target, machine, CONNECT_TIMEOUT).await?;
+        let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
         let ConfigChange { serial, .. } = connection.document(&request).await?;
         Ok(format!("has stored config {serial} for its next boot"))
     }
@@ -190,16 +189,11 @@ impl Cluster<'_> {
         let mut fleet = self.fleet(&[])?;
         let api = fleet.api.take();
         let task = fleet.progress.task("wait", "for all machines at their addresses", Amount::Unknown);
-        let started = Instant::now();
         let is_healthy = async || {
-            for machine in fleet.observe(None).await? {
-                let why =
-                    machine.system.err().inspect(|why| task.message(&format!("{}: {why}", machine.name)));
-                why.map_or(Ok(()), |why| {
-                    bail!("after {} s, {} is not healthy: {why}", started.elapsed().as_secs(), machine.name)
-                })?;
-            }
-            Ok(())
+            let mut machines = fleet.observe(None).await?.into_iter();
+            let problem =
+                machines.find_map(|it| Some(format!("{} is not healthy: {}", it.name, it.system.err()?)));
+            problem.inspect(|problem| task.message(problem)).map_or(Ok(()), |problem| bail!(problem))
         };
         wait::until(HEALTHY_WITHIN, is_healthy).await?;
         task.finish(Outcome::Done(String::new()));
