@@ -10,8 +10,9 @@ use crate::bad_upgrade::{IN_SLOT, faulty, good, is_replaced};
 use crate::shared;
 use crate::upgrade::{slipway, upgrade};
 
-/// The kernel's last line before the jump.
-const JUMP: &str = "Starting new kernel";
+const LOADED: &str = "kexec starts version";
+/// UEFI prints this at each boot.
+const FIRMWARE: &str = "BdsDxe: starting";
 
 pub fn trials() -> Vec<Trial> {
     vec![
@@ -33,12 +34,12 @@ fn setup() -> Result<Setup> {
 /// Runs a command that reboots the machine. Returns whether it has jumped.
 fn jumps(machine: &Machine<'_>, what: &str, command: impl FnOnce() -> Result<()>) -> Result<bool> {
     let count = |text: &str| anyhow::Ok(machine.console()?.matches(text).count());
-    let (jumps, ups, downs) = (count(JUMP)?, count("machine: up")?, count("shutting down (reboot)")?);
+    let (boots, ups, downs) = (count(FIRMWARE)?, count("machine: up")?, count("shutting down (reboot)")?);
     command()?;
     machine.wait_for_line(&["shutting down (reboot)"], downs)?;
     let started = Instant::now();
     machine.wait_for_line(&["machine: up"], ups)?;
-    let has_jumped = count(JUMP)? > jumps;
+    let has_jumped = count(FIRMWARE)? == boots;
     println!(
         "{what}, {} kexec: {} s away",
         if has_jumped { "with" } else { "without" },
@@ -66,10 +67,10 @@ fn secure_boot() -> Result<()> {
     ensure!(jumps(&machine, "a reboot", || reboot(&setup, &[]))?, "{}", why()?);
     ensure!(!jumps(&machine, "a reboot", || reboot(&setup, &["--firmware"]))?);
     let update = good(&setup)?;
-    let (before, started) = (machine.console()?.matches(JUMP).count(), Instant::now());
+    let (before, started) = (machine.console()?.matches(FIRMWARE).count(), Instant::now());
     let version = upgrade(&setup, &update)?;
     println!("an upgrade with kexec: {} s", started.elapsed().as_secs());
-    ensure!(machine.console()?.matches(JUMP).count() == before + 1, "{}", why()?);
+    ensure!(machine.console()?.matches(FIRMWARE).count() == before, "{}", why()?);
     let (_, log) = slipway(&setup, &["dmesg"])?;
     ensure!(log.contains("Kernel is locked down"), "the new kernel has lost Secure Boot:\n{log}");
     ensure!(!jumps(&machine, "a reboot", || reboot(&setup, &["--firmware"]))?);
@@ -80,13 +81,13 @@ fn secure_boot() -> Result<()> {
 fn bad_version() -> Result<()> {
     let setup = setup()?;
     let update = faulty(&setup, "exit", IN_SLOT)?;
-    for firmware in ["uefi", "bios"] {
+    for (firmware, by_uefi) in [("uefi", 3), ("bios", 0)] {
         let machine = setup.boot_by_firmware(&[], &["--boot", "disk", "--firmware", firmware])?;
         machine.wait_for_line(&["machine: up"], 0)?;
         is_replaced(&setup, &update)?;
         let console = machine.console()?;
-        let counts = [JUMP, "stage1: root"].map(|text| console.matches(text).count());
-        ensure!(counts == [1, 4], "with {firmware}, jumps and starts are {counts:?}");
+        let counts = [LOADED, FIRMWARE, "stage1: root"].map(|text| console.matches(text).count());
+        ensure!(counts == [1, by_uefi, 4], "with {firmware}, jumps, boots and starts are {counts:?}");
     }
     Ok(())
 }
