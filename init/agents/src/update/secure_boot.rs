@@ -125,6 +125,8 @@ fn list(certificate: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use image_format::uki;
+
     use super::*;
 
     #[test]
@@ -136,8 +138,22 @@ mod tests {
     }
 
     #[test]
-    fn a_program_without_a_signature_is_not_trusted() {
-        let image = image_format::uki::with_sections(&[(".linux", b"kernel")]);
-        assert_eq!(is_trusted(&image, &list(b"certificate"), &[]), None);
+    fn only_an_unchanged_program_of_an_allowed_signer_is_trusted() {
+        // A header and one section, signed by osslsigncode with a key that no longer exists.
+        let image = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/data/signed.efi")).unwrap();
+        let Signed { covered, signature } = authenticode::signed(&image).unwrap();
+        let certificate = Signature::parse(signature).unwrap().certificate;
+        let (allowed, digest) = (list(certificate), Sha256::digest(covered.concat()));
+        assert_eq!(is_trusted(&image, &allowed, &[]), Some(true));
+        for revoked in [&allowed, &list(&digest)] {
+            assert_eq!(is_trusted(&image, &allowed, revoked), Some(false));
+        }
+        let changed = |bytes: &[u8], at: usize| [&bytes[..at], &[bytes[at] ^ 1], &bytes[at + 1..]].concat();
+        let other_key = list(&changed(certificate, 300));
+        assert_eq!(is_trusted(&image, &other_key, &[]), Some(false));
+        for at in [515, image.len() - 20] {
+            assert_eq!(is_trusted(&changed(&image, at), &allowed, &[]), Some(false), "{at}");
+        }
+        assert_eq!(is_trusted(&uki::with_sections(&[(".linux", b"kernel")]), &allowed, &[]), None);
     }
 }
