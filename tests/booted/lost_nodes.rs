@@ -1,4 +1,4 @@
-//! Applications go on when a node fails or reboots, and healthy pods stay. `cargo xtask bench ha` has the times.
+//! Applications go on when a node fails or reboots, and healthy pods stay.
 //!
 //! The tests share a cluster with one control plane, and run in order.
 

@@ -31,12 +31,16 @@ const OBSERVED: Duration = Duration::from_secs(20);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
 /// An event is measured after the clients had no outage for this time.
 const STEADY: Duration = Duration::from_secs(5);
+const HA: &str = include_str!("../../../../../profiles/examples/ha.toml");
 const PAGE: &str = "bench-ha.html";
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Only events with one of these texts in their name. Default: all
     filters: Vec<String>,
+    /// Also measure an application, and count false alarms. With ten machines, that needs more than two cores
+    #[arg(long)]
+    application: bool,
     /// Measure each event this many times
     #[arg(long, default_value_t = 1)]
     runs: usize,
@@ -81,7 +85,7 @@ pub(super) struct Noticed {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let with_metallb = include_str!("../../../../../profiles/examples/ha.toml").replace(
+    let with_metallb = HA.replace(
         "metrics-server = true",
         &format!("metallb = {{ addresses = ['{}/32'] }}", application::ADDRESS),
     );
@@ -91,7 +95,7 @@ pub fn run(args: &Args) -> Result<()> {
             &["single"][..],
             &EVENTS_OF_THREE[..],
         ),
-        false => (with_metallb.as_str(), &ROLES[..], &EVENTS[..]),
+        false => (if args.application { &with_metallb } else { HA }, &ROLES[..], &EVENTS[..]),
     };
     let chosen =
         |event: &&Event| args.filters.is_empty() || args.filters.iter().any(|text| event.name.contains(text));
@@ -112,9 +116,16 @@ pub fn run(args: &Args) -> Result<()> {
         loud(slipway(&up)?.stdout(std::io::stderr()))?;
     }
     let mut outcomes = Vec::new();
-    let measured = Observer::start(&lab, if args.three { 3 } else { 2 }, !args.three).and_then(|observer| {
-        let events = order(&events, args);
-        measure_all(&lab, events, args.check, (Lab::wait_for_etcd, Some(&observer)), &mut outcomes)
+    let observer =
+        args.application.then(|| Observer::start(&lab, if args.three { 3 } else { 2 }, !args.three));
+    let measured = observer.transpose().and_then(|observer| {
+        measure_all(
+            &lab,
+            order(&events, args),
+            args.check,
+            (Lab::wait_for_etcd, observer.as_ref()),
+            &mut outcomes,
+        )
     });
     let stopped = match args.lab {
         Some(_) => Ok(()),
@@ -129,15 +140,21 @@ pub fn run(args: &Args) -> Result<()> {
     } else {
         println!("{HEAD}");
         outcomes.iter().for_each(|outcome| println!("{}", outcome.row()));
-        println!("\n{:<48}  {}", "an application: medians, and all false alarms", COLUMNS.join("  "));
-        for event in events {
-            let runs = outcomes.iter().filter(|outcome| outcome.event.name == event.name);
-            let runs: Vec<Figures> = runs.filter_map(|outcome| outcome.application).collect();
-            println!("{:<48}{}  in {} runs", event.title, Figures::summary(&runs).cells(), runs.len());
+        if args.application {
+            print_application(&events, &outcomes);
         }
     }
     eprintln!("plots: {}", path.display());
     measured.and(stopped)
+}
+
+fn print_application(events: &[&Event], outcomes: &[Outcome]) {
+    println!("\n{:<48}  {}", "an application: medians, and all false alarms", COLUMNS.join("  "));
+    for event in events {
+        let runs = outcomes.iter().filter(|outcome| outcome.event.name == event.name);
+        let runs: Vec<Figures> = runs.filter_map(|outcome| outcome.application).collect();
+        println!("{:<48}{}  in {} runs", event.title, Figures::summary(&runs).cells(), runs.len());
+    }
 }
 
 fn order<'a>(events: &'a [&'static Event], args: &Args) -> Box<dyn Iterator<Item = &'static Event> + 'a> {
