@@ -29,7 +29,7 @@ pub fn without_signature(program: &[u8]) -> Option<Vec<u8>> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Signed<'a> {
-    /// The bytes whose digest is signed, if the program's sections have no gaps.
+    /// The signed bytes, if the program's sections have no gaps.
     pub covered: [&'a [u8]; 3],
     /// The first one, as PKCS #7.
     pub signature: &'a [u8],

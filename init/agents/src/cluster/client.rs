@@ -176,7 +176,7 @@ impl Api {
     }
 
     /// Separates the refusal of one request, which is the inner error, from a failure of the connection.
-    pub(super) async fn tolerate<T>(
+    pub(crate) async fn tolerate<T>(
         &mut self,
         outcome: Result<T, ApiError>,
     ) -> Result<Result<T, ApiError>, ApiError> {

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::client::{Api, ApiError};
-use super::replies::Metadata;
+use super::replies::{Metadata, Status};
 
 /// Only pods of Deployments have the label. Other controllers delete their dead pods, or need them.
 const ENDED: &str = "/api/v1/pods?labelSelector=pod-template-hash&fieldSelector=status.phase%21%3DRunning,status.phase%21%3DPending";
@@ -13,13 +13,6 @@ const ENDED: &str = "/api/v1/pods?labelSelector=pod-template-hash&fieldSelector=
 struct Pod {
     metadata: Metadata,
     status: Status,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Status {
-    reason: String,
-    conditions: Vec<node_api::health::Condition>,
 }
 
 impl Pod {

@@ -1,11 +1,11 @@
 //! Removes the taint of `slipway out-of-service` when the machine has returned.
 
-use node_api::health::{self, Condition, OUT_OF_SERVICE_MARK, OUT_OF_SERVICE_TAINT};
+use node_api::health::{OUT_OF_SERVICE_MARK, OUT_OF_SERVICE_TAINT};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::client::{Api, ApiError};
-use super::replies::Metadata;
+use super::replies::{Metadata, Status};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -21,18 +21,12 @@ struct Spec {
     taints: Vec<Value>,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Status {
-    conditions: Vec<Condition>,
-}
-
 /// Leaves alone the taints that others have set.
 pub(super) async fn clear(api: &mut Api, nodes: &[Metadata]) -> Result<(), ApiError> {
     for marked in nodes.iter().filter(|node| node.annotations.contains_key(OUT_OF_SERVICE_MARK)) {
         let path = format!("/api/v1/nodes/{}", marked.name);
         let Some(Node { metadata, mut spec, status }) = api.find(&path).await? else { continue };
-        if health::check_ready(&status.conditions).is_err() {
+        if !status.is_ready() {
             continue;
         }
         spec.taints.retain(|taint| taint["key"] != OUT_OF_SERVICE_TAINT);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use node_api::health::{self, Condition};
 use serde::{Deserialize, Deserializer};
 
 #[derive(Debug, Default, Clone, Deserialize)]
@@ -41,6 +42,20 @@ pub(crate) struct Owner {
 #[serde(default)]
 pub(crate) struct ManagedFields {
     pub manager: String,
+}
+
+/// Of a Node or a pod.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Status {
+    pub reason: String,
+    pub conditions: Vec<Condition>,
+}
+
+impl Status {
+    pub(crate) fn is_ready(&self) -> bool {
+        health::check_ready(&self.conditions).is_ok()
+    }
 }
 
 /// An object of any kind.

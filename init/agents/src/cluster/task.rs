@@ -141,7 +141,9 @@ impl<'a> Upkeep<'a> {
             has_keys = has_keys || self.change_encryption(&mut api).await?;
             self.check_dns(&mut api).await?;
             if cleaned.is_none_or(|at| at.elapsed() > CLEAN_EVERY) {
-                dead_pods::delete(&mut api).await?;
+                let outcome = dead_pods::delete(&mut api).await;
+                // The next round tries again.
+                drop(api.tolerate(outcome).await?);
                 cleaned = Some(Instant::now());
             }
             *last_success = Instant::now();

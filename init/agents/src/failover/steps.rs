@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use jiff::Timestamp;
-use node_api::health::Condition;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::verdict::{Lease, Suspect};
 use crate::cluster::client::{Api, ApiError};
-use crate::cluster::replies::Metadata;
+use crate::cluster::replies::{Metadata, Status};
 
 const LEADERS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -50,17 +49,7 @@ struct Volume {
     csi: Option<IgnoredAny>,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Status {
-    conditions: Vec<Condition>,
-}
-
 impl Object {
-    fn is_ready(&self) -> bool {
-        self.status.conditions.iter().any(|it| it.kind == "Ready" && it.status == "True")
-    }
-
     fn pod_path(&self) -> String {
         format!("/api/v1/namespaces/{}/pods/{}", self.metadata.namespace, self.metadata.name)
     }
@@ -89,7 +78,7 @@ pub(super) async fn take_out(api: &mut Api, lost: &Suspect) -> Result<(), ApiErr
     }
     let path = format!("/api/v1/nodes/{}", lost.name);
     let node: Object = api.get(&path).await?;
-    if node.is_ready() {
+    if node.status.is_ready() {
         let ready = json!({
             "status": "Unknown",
             "reason": "NodeStatusUnknown",
@@ -98,20 +87,34 @@ pub(super) async fn take_out(api: &mut Api, lost: &Suspect) -> Result<(), ApiErr
         set_ready(api, &path, &node, ready).await?;
     }
     // The controller manager does this only after a verdict of its own.
-    for pod in pods(api, lost).await?.iter().filter(|pod| pod.is_ready()) {
-        set_ready(api, &pod.pod_path(), pod, json!({ "status": "False" })).await?;
-    }
-    Ok(())
+    let ready = pods(api, lost).await?.into_iter().filter(|pod| pod.status.is_ready());
+    let unready = async |api: &mut Api, pod: &Object| {
+        set_ready(api, &pod.pod_path(), pod, json!({ "status": "False" })).await
+    };
+    change_each(api, &ready.collect::<Vec<_>>(), unready).await
 }
 
 /// Deletes pods, so that their Deployments replace them. Returns their number.
 pub(super) async fn evict(api: &mut Api, lost: &Suspect) -> Result<usize, ApiError> {
     let mut pods = pods(api, lost).await?;
     pods.retain(Object::may_run_twice);
-    for pod in &pods {
-        api.delete_exactly(&pod.pod_path(), &pod.metadata.uid).await?;
+    let delete =
+        async |api: &mut Api, pod: &Object| api.delete_exactly(&pod.pod_path(), &pod.metadata.uid).await;
+    change_each(api, &pods, delete).await.map(|()| pods.len())
+}
+
+/// A webhook that refuses one pod must not hold back the others. Returns the first refusal.
+async fn change_each(
+    api: &mut Api,
+    pods: &[Object],
+    change: impl AsyncFn(&mut Api, &Object) -> Result<(), ApiError>,
+) -> Result<(), ApiError> {
+    let mut all = Ok(());
+    for pod in pods {
+        let outcome = change(api, pod).await;
+        all = all.and(api.tolerate(outcome).await?);
     }
-    Ok(pods.len())
+    all
 }
 
 async fn release(api: &mut Api, lost: &Suspect, path: &str) -> Result<(), ApiError> {

@@ -22,7 +22,7 @@ use crate::machine::{self, MachineError};
 const KUBELET_PORT: u16 = 10250;
 const TCP_WITHIN: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(200);
-/// A write to a lost leader of etcd would take 7 s. The next attempt goes on where this one has stopped.
+/// A write to a lost leader of etcd would take 7 s. The next attempt continues with the remaining steps.
 const ATTEMPT_WITHIN: Duration = Duration::from_secs(3);
 /// A machine that returns in this time keeps its pods.
 const EVICT_AFTER: Duration = Duration::from_secs(15);
@@ -140,7 +140,7 @@ async fn advance(
         }
         Verdict::Lost if stage == Stage::Unreachable => {
             steps::take_out(api, suspect).await?;
-            tracing::warn!(node = %suspect.name, "lost: its pods have left their Services");
+            tracing::warn!(node = %suspect.name, "lost: the Node and its pods are no longer Ready");
             Ok(Stage::TakenOut)
         }
         Verdict::Lost => {

@@ -1,8 +1,8 @@
 //! Secure Boot for kexec: checks a unified kernel image as the firmware would, and lets the running kernel accept the one in it.
 //!
 //! The running kernel trusts the keys of the firmware and of the variable `MokListRT`, and the inner kernel has Debian's
-//! signature. Only that variable gets Debian's certificate: with a key that the firmware trusts, anybody could start the inner
-//! kernel with another initramfs.
+//! signature. Only that variable gets Debian's certificate: if the firmware trusted it, the firmware would start the inner
+//! kernel with any initramfs.
 
 use std::io;
 use std::path::Path;
