@@ -12,7 +12,12 @@ spec:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm: { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: app } } }
-      containers: [{ name: app, image: slipway.local/http-echo:1, imagePullPolicy: Never }]
+      containers:
+        - name: app
+          image: slipway.local/http-echo:1
+          imagePullPolicy: Never
+          # Without a request, the pod gets no CPU time while others start.
+          resources: { requests: { cpu: 100m } }
 ---
 apiVersion: v1
 kind: Service
@@ -34,3 +39,4 @@ spec:
           image: slipway.local/http-echo:1
           imagePullPolicy: Never
           args: [watch, "http://app.default.svc.cluster.local."]
+          resources: { requests: { cpu: 100m } }

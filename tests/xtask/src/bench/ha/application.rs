@@ -24,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// For a pod of a lost worker. Kubernetes alone needs six minutes.
 const REPLACED_WITHIN: Duration = Duration::from_secs(40);
 
-pub const COLUMNS: [&str; 6] =
+const COLUMNS: [&str; 6] =
     ["failed-requests", "last-failure", "pod-replaced", "leaders-replaced", "address-gap", "false-alarms"];
 
 /// In the order of [`COLUMNS`]. Times are seconds after the event.
@@ -129,6 +129,10 @@ fn get(port: SocketAddr) -> Result<()> {
     stream.read_to_string(&mut answer)?;
     ensure!(answer.contains("slipway ok"), "{answer:?}");
     Ok(())
+}
+
+pub fn head() -> String {
+    format!("{:<48}  {}", "an application, in seconds after the event", COLUMNS.join("  "))
 }
 
 impl Figures {

@@ -56,14 +56,15 @@ struct Client {
 #[derive(Debug)]
 pub struct Load {
     start: Instant,
+    pub series: &'static [Series],
     clients: Vec<Client>,
     stop: Arc<AtomicBool>,
 }
 
 impl Load {
-    pub fn start(endpoint: &Endpoint) -> Result<Self> {
+    pub fn start(endpoint: &Endpoint, all: &'static [Series]) -> Result<Self> {
         let mut clients = Vec::new();
-        for series in Series::ALL {
+        for &series in all {
             for _ in 0..if series.keeps { KEPT } else { 1 } {
                 let name = format!("bench-{}", clients.len());
                 let map = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name } });
@@ -71,7 +72,7 @@ impl Load {
                 clients.push(Client { series, url, agent: endpoint.agent(), requests: Arc::default() });
             }
         }
-        let load = Load { start: Instant::now(), clients, stop: Arc::default() };
+        let load = Load { start: Instant::now(), series: all, clients, stop: Arc::default() };
         for client in &load.clients {
             let (client, stop, start) = (client.clone(), Arc::clone(&load.stop), load.start);
             thread::spawn(move || client.run(start, &stop));
@@ -100,7 +101,7 @@ impl Load {
     pub fn is_steady_for(&self, time: Duration) -> bool {
         let now = self.now();
         let from = now.saturating_sub(time);
-        Series::ALL.iter().all(|series| self.longest_gap(*series, from, now).length < Duration::from_secs(1))
+        self.series.iter().all(|series| self.longest_gap(*series, from, now).length < Duration::from_secs(1))
     }
 
     fn of(&self, series: Series) -> impl Iterator<Item = &Client> {

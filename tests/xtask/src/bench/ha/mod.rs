@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::images::{Driver, ROLES, build_images};
 use crate::repro::make_empty;
 use crate::run::{build_slipway_for_tests, loud, quiet, slipway, target_dir};
-use application::{COLUMNS, Figures, Observer};
+use application::{Figures, Observer};
 use events::{EVENTS, EVENTS_OF_THREE, Event, Lab};
 use gap::{Gap, Request};
 use load::{Load, Series};
@@ -38,7 +38,7 @@ const PAGE: &str = "bench-ha.html";
 pub struct Args {
     /// Only events with one of these texts in their name. Default: all
     filters: Vec<String>,
-    /// Also measure an application, and count false alarms. With ten machines, that needs more than two cores
+    /// Measure an application instead of the API, and count false alarms
     #[arg(long)]
     application: bool,
     /// Measure each event this many times
@@ -133,23 +133,24 @@ pub fn run(args: &Args) -> Result<()> {
             .and_then(|mut command| loud(command.stdout(std::io::stderr()))),
     };
     // An error must not hide earlier results.
-    let path = target_dir().join(PAGE);
-    fs::write(&path, page::render(&outcomes)).with_context(|| format!("writing {}", path.display()))?;
     if args.json {
         println!("{}", Value::from_iter(outcomes.iter().map(Outcome::json)));
+    } else if args.application {
+        print_application(&events, &outcomes);
     } else {
         println!("{HEAD}");
         outcomes.iter().for_each(|outcome| println!("{}", outcome.row()));
-        if args.application {
-            print_application(&events, &outcomes);
-        }
     }
-    eprintln!("plots: {}", path.display());
+    if !args.application {
+        let path = target_dir().join(PAGE);
+        fs::write(&path, page::render(&outcomes)).with_context(|| format!("writing {}", path.display()))?;
+        eprintln!("plots: {}", path.display());
+    }
     measured.and(stopped)
 }
 
 fn print_application(events: &[&Event], outcomes: &[Outcome]) {
-    println!("\n{:<48}  {}", "an application: medians, and all false alarms", COLUMNS.join("  "));
+    println!("medians, and the sum of false alarms\n{}", application::head());
     for event in events {
         let runs = outcomes.iter().filter(|outcome| outcome.event.name == event.name);
         let runs: Vec<Figures> = runs.filter_map(|outcome| outcome.application).collect();
@@ -160,11 +161,15 @@ fn print_application(events: &[&Event], outcomes: &[Outcome]) {
 fn order<'a>(events: &'a [&'static Event], args: &Args) -> Box<dyn Iterator<Item = &'static Event> + 'a> {
     let Some(minutes) = args.random else { return Box::new(events.repeat(args.runs).into_iter()) };
     let end = Instant::now() + Duration::from_mins(minutes);
-    let pick = move |number: u64| {
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((minutes, number));
-        events[usize::try_from(hash >> 32).unwrap_or(0) % events.len()]
+    // Shuffled rounds, so that no event is left out.
+    let round = move |number: u64| {
+        let mut round = events.to_vec();
+        round.sort_by_key(|it| {
+            BuildHasherDefault::<DefaultHasher>::default().hash_one((minutes, number, it.name))
+        });
+        round
     };
-    Box::new((0..).take_while(move |_| Instant::now() < end).map(pick))
+    Box::new((0..).flat_map(round).take_while(move |_| Instant::now() < end))
 }
 
 type Settle = fn(&Lab) -> Result<()>;
@@ -179,9 +184,10 @@ pub(super) fn measure_all(
 ) -> Result<()> {
     lab.wait_until_up()?;
     let endpoint = lab.endpoint()?;
-    let load = Load::start(&endpoint)?;
+    // Both kinds of clients together need more than two cores.
+    let load = Load::start(&endpoint, if observer.is_some() { &[] } else { &Series::ALL })?;
     let mut history = History::default();
-    eprintln!("{HEAD}");
+    eprintln!("{}", observer.map_or_else(|| HEAD.to_owned(), |_| application::head()));
     for event in events {
         settle(lab)
             .and_then(|()| wait_until_steady(lab, &load))
@@ -190,7 +196,6 @@ pub(super) fn measure_all(
         let outcome = measure(lab, (&load, observer), event)?;
         workload.map_or(Ok(()), Workload::finish)?;
         eprintln!("{}", outcome.row());
-        outcome.application.iter().for_each(|figures| eprintln!("  application: {}", figures.json()));
         outcomes.push(outcome);
     }
     drop(load);
@@ -233,14 +238,14 @@ fn measure(
         requests: load.requests(series, shown.0, to),
         shown,
     };
-    let clients = Series::ALL.map(noticed).into();
+    let clients = load.series.iter().copied().map(noticed).collect();
     let observed = observer.zip(observation).filter(|_| error.is_none());
     let application = observed.map(|(observer, observation)| observer.end(lab, observation)).transpose()?;
     let to = load.now();
     lab.repair()?;
     lab.wait_until_up()?;
     let repaired = load.now();
-    let gaps = Series::ALL.iter().map(|series| load.longest_gap(*series, to, repaired).length);
+    let gaps = load.series.iter().map(|series| load.longest_gap(*series, to, repaired).length);
     Ok(Outcome { event, error, clients, application, repair: gaps.max().unwrap_or_default() })
 }
 
@@ -251,6 +256,9 @@ impl Outcome {
         let title = self.event.title;
         if let Some(error) = &self.error {
             return format!("{title:<48} not measured: {error}");
+        }
+        if let Some(figures) = self.application {
+            return format!("{title:<48}{}", figures.cells());
         }
         let gaps: Vec<String> = self.clients.iter().map(|client| seconds(client.gap)).collect();
         let [a, b, c, d] = gaps.as_slice() else { return title.to_owned() };

@@ -149,7 +149,7 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
         return Ok(());
     }
     wait_until_ready(lab)?;
-    let load = Load::start(&lab.endpoint()?)?;
+    let load = Load::start(&lab.endpoint()?, &Series::ALL)?;
     system.upgrade(lab)?;
     wait_until_ready(lab)?;
     add("upgrade of all nodes, s", load.now().as_secs().to_string());
