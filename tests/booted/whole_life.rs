@@ -154,7 +154,8 @@ fn other_subnet(scene @ Scene { cluster, options, .. }: &Scene) -> Result<()> {
     }
     cluster.power("kill", "s3")?;
     ensure!(scene.refusal(&["move", "--yes"])?.contains("no answer from s3"));
-    println!("{}", life::change(cluster, &["move", "--yes", "--force"])?);
+    let unfinished = scene.refusal(&["move", "--yes", "--force"])?;
+    ensure!(unfinished.contains("their new configs, but not s3"), "{unfinished}");
     MACHINES.iter().try_for_each(|machine| cluster.wait_until_off(machine, TIMEOUT))?;
     cli::run(["lab", "down", cluster.lab()])?;
     // Only s3 gets a disk with its new config.

@@ -480,6 +480,18 @@ impl Network {
     pub fn is_plain(&self) -> bool {
         is_default(&self.link) && self.extra.is_empty()
     }
+
+    /// Why a machine with these settings can use `next` only after a reboot, or on trial.
+    pub fn needs_reboot_for(&self, next: &Self) -> Option<&'static str> {
+        if self.address != next.address {
+            return Some("its own address changes");
+        }
+        if self.addressing != next.addressing {
+            return Some("its subnet, gateway or way of addressing changes");
+        }
+        ((&self.link, &self.routes, &self.extra) != (&next.link, &next.routes, &next.extra))
+            .then_some("its NICs, bonds, VLANs, routes or extra networks change")
+    }
 }
 
 impl Machine {

@@ -26,7 +26,7 @@ pub struct Args {
     /// A machine that answers at neither its old nor its new address; repeat for more
     #[arg(long, value_name = "MACHINE=ADDRESS", value_parser = place)]
     at: Vec<(String, SocketAddr)>,
-    /// Move without the machines that do not answer
+    /// Move without the machines that do not answer, and without a snapshot if none can be saved
     #[arg(long)]
     force: bool,
     /// Do not ask

@@ -99,12 +99,12 @@ pub(super) fn run_shutdown(
     let selected = args.target.target()?;
     let mut fleet = selected.fleet(context)?;
     let replies = runtime()?.block_on(async {
-        match within.is_none() && args.force.guard() == Guard::Quorum {
-            true => fleet.check_api().await,
-            false => fleet.api = None,
+        if within.is_none() && args.force.guard() == Guard::Quorum {
+            fleet.check_api().await;
+            fleet.check_lock().await?;
         }
         let shutdown = Shutdown::new(&fleet, args.request(), *within);
-        shutdown.prepare(&selected.directory()?, "before-shutdown.db").await?;
+        shutdown.save_snapshot(&selected.directory()?).await;
         shutdown.run(Verb::Shutdown).await
     })?;
     if context.json {

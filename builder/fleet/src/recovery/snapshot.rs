@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use jiff::Timestamp;
 use node_api::Verb;
 use node_api::reply::Etcd;
 use node_api::request::EtcdSnapshotRequest;
@@ -116,6 +117,20 @@ pub fn open(path: &Path) -> Result<File> {
     Ok(file)
 }
 
+/// Identifies an undamaged snapshot.
+pub fn fingerprint(path: &Path) -> Result<String> {
+    let (mut file, mut checksum) = (open(path)?, Vec::new());
+    let read =
+        file.seek(SeekFrom::End(-CHECKSUM_BYTES.cast_signed())).and_then(|_| file.read_to_end(&mut checksum));
+    read.with_context(|| format!("reading {}", path.display()))?;
+    Ok(format!("{:x}", Sha256::digest(checksum)))
+}
+
+/// The name for a snapshot that must not replace an earlier one.
+pub fn name_before(event: &str, time: Timestamp) -> String {
+    format!("before-{event}-{}.db", time.strftime("%Y%m%dT%H%M%SZ"))
+}
+
 #[cfg(test)]
 mod tests {
     use anyhow::anyhow;
@@ -172,7 +187,7 @@ mod tests {
         let mut content = vec![1; 5000];
         content.extend(Sha256::digest(&content));
         fs::write(&path, &content).unwrap();
-        assert!(open(&path).is_ok());
+        assert_eq!(fingerprint(&path).unwrap(), format!("{:x}", Sha256::digest(&content[5000..])));
         content[7] = 0;
         fs::write(&path, &content).unwrap();
         assert!(open(&path).unwrap_err().to_string().contains("checksum"));

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use hyper::StatusCode;
+use node_api::health;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -142,7 +143,7 @@ fn movable(list: &List<objects::Pod>) -> Vec<Pod> {
         let stays = metadata.owner_references.iter().any(|owner| owner.kind == "DaemonSet")
             || metadata.annotations.contains_key("kubernetes.io/config.mirror")
             || matches!(status.phase.as_str(), "Succeeded" | "Failed");
-        let is_ready = status.conditions.iter().any(|it| it.kind == "Ready" && it.status == "True");
+        let is_ready = health::check_ready(&status.conditions).is_ok();
         let mut owners = metadata.owner_references.iter().filter(|_| is_ready);
         let owner = owners.find(|owner| matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet"));
         (!stays).then(|| Pod {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, slice};
 
@@ -73,6 +73,16 @@ pub struct Preview {
     pub left_out: Vec<String>,
 }
 
+impl Preview {
+    pub(super) fn of(machines: &[Machine], goal: &Goal) -> Result<Self> {
+        goal.check(machines)?;
+        let Plan { groups, postponed } = plan::plan(machines, goal, &BTreeSet::new());
+        let mut left_out: Vec<String> = postponed.iter().map(ToString::to_string).collect();
+        left_out.extend(goal.left_out(machines));
+        Ok(Self { steps: groups, left_out })
+    }
+}
+
 impl Fleet {
     /// Looks at a machine after its reboot until there is an outcome. Before, `look` says what the machine does.
     pub(super) async fn watch_boot<T>(
@@ -140,12 +150,7 @@ impl Fleet {
 
     /// Says what a rollout would do. Fails if it could not start.
     pub async fn preview(&self, goal: &Goal) -> Result<Preview> {
-        let machines = self.observe(None).await?;
-        goal.check(&machines)?;
-        let Plan { groups, postponed } = plan::plan(&machines, goal, &BTreeSet::new());
-        let mut left_out: Vec<String> = postponed.iter().map(ToString::to_string).collect();
-        left_out.extend(goal.left_out(&machines));
-        Ok(Preview { steps: groups, left_out })
+        Preview::of(&self.observe(None).await?, goal)
     }
 
     /// Brings the machines to the goal by `change`, with the lock of the cluster. Ctrl-C ends it, and another run continues.
@@ -177,6 +182,26 @@ impl Fleet {
             first.await?;
             let world = Running { fleet: self, lock: Some(lock), change };
             engine::run(&world, goal, &self.progress, report).await
+        };
+        Lock::hold(api, self.operator.clone(), &self.progress, locked).await
+    }
+
+    /// Fails while another operator changes the cluster.
+    pub async fn check_lock(&self) -> Result<()> {
+        let Some(api) = &self.api else { return Ok(()) };
+        Lock::check(api, self.operator.clone(), &self.progress).await
+    }
+
+    /// Changes machines outside a rollout, with the lock of the cluster.
+    pub(crate) async fn locked<T>(
+        &self,
+        names: &[String],
+        change: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let Some(api) = &self.api else { return change.await };
+        let locked = async |lock: &Lock, _: &[String]| {
+            lock.record(names).await?;
+            change.await
         };
         Lock::hold(api, self.operator.clone(), &self.progress, locked).await
     }
@@ -214,12 +239,7 @@ impl Fleet {
             }
             change.await
         };
-        let Some(api) = &self.api else { return guarded.await };
-        let locked = async |lock: &Lock, _: &[String]| {
-            lock.record(names).await?;
-            guarded.await
-        };
-        Lock::hold(api, self.operator.clone(), &self.progress, locked).await
+        self.locked(names, guarded).await
     }
 
     /// Waits for the machines of an interrupted rollout, and lets Nodes have pods again that it has drained.
@@ -298,8 +318,8 @@ impl Fleet {
         Ok(booted)
     }
 
-    /// Replaces a file in the cluster's `directory` by a new snapshot.
-    pub async fn save_snapshot(&self, directory: &Path, name: &str) -> Result<()> {
+    /// Replaces a file in the cluster's `directory` by a new snapshot, and returns its path.
+    pub async fn save_snapshot(&self, directory: &Path, name: &str) -> Result<PathBuf> {
         let directory = directory.join(snapshot::DIRECTORY);
         // A cluster's directory may be in git, and snapshots have all objects.
         let prepared =
@@ -307,7 +327,8 @@ impl Fleet {
         prepared.with_context(|| format!("creating {}", directory.display()))?;
         let (members, path) = (self.with_parts(&[Part::Etcd]), directory.join(name));
         let saved = snapshot::save((&members, CONNECT_TIMEOUT), None, &path, &self.progress).await;
-        saved.map(drop).context("saving a snapshot of etcd")
+        saved.context("saving a snapshot of etcd")?;
+        Ok(path)
     }
 
     /// The machines with one of these parts.

@@ -14,6 +14,7 @@ use super::machine::{Machine, System};
 use super::systems::{self, Systems};
 use crate::kubernetes::Kubernetes;
 use crate::kubernetes::objects::Lease;
+use crate::recovery::snapshot;
 
 const ANNOTATION: &str = "slipway-last-upgrade";
 
@@ -32,13 +33,14 @@ pub struct LastUpgrade {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     pub time: Timestamp,
-    /// Has the file.
+    /// Has the file, and holds the lock in it.
     pub operator: String,
+    pub fingerprint: String,
 }
 
 impl Snapshot {
-    pub fn file(&self) -> String {
-        format!("before-upgrade-{}.db", self.time.strftime("%Y%m%dT%H%M%SZ"))
+    pub fn name(time: Timestamp) -> String {
+        snapshot::name_before("upgrade", time)
     }
 }
 
@@ -109,7 +111,11 @@ mod tests {
         let minor = to(new.clone(), system(4, "1.37.3", ""));
         let (mut begun, needs_snapshot) = emulating.next(&cluster(old), &minor);
         assert_eq!((begun.versions.len(), needs_snapshot), (2, true));
-        begun.snapshot = Some(Snapshot { time: Timestamp::UNIX_EPOCH, operator: "ann".to_owned() });
+        begun.snapshot = Some(Snapshot {
+            time: Timestamp::UNIX_EPOCH,
+            operator: "ann".to_owned(),
+            fingerprint: String::new(),
+        });
         assert_eq!(begun.clone().next(&cluster(new), &minor), (begun, false));
     }
 }

@@ -10,10 +10,10 @@ use hyper::StatusCode;
 use jiff::Timestamp;
 use progress::{Amount, Outcome, Progress};
 use serde_json::json;
-use tokio::signal::ctrl_c;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::interrupt;
 use crate::kubernetes::objects::Lease;
 use crate::kubernetes::{Kubernetes, KubernetesError};
 
@@ -42,10 +42,7 @@ impl Lock {
     ) -> Result<T> {
         let lease = Holder { api: api.clone(), operator, lifetime: LIFETIME };
         let (lock, interrupted) = Self::take(lease, progress).await?;
-        let outcome = tokio::select! {
-            outcome = upgrade(&lock, &interrupted) => Some(outcome),
-            _ = ctrl_c() => None,
-        };
+        let outcome = interrupt::catch(upgrade(&lock, &interrupted)).await;
         if let Err(error) = lock.release(outcome.is_none()).await {
             progress.note(&format!("{error:#}"));
         }
@@ -66,10 +63,16 @@ impl Lock {
         Ok((Self { lease, renewal }, machines(&before)))
     }
 
-    /// Ends a lock that a snapshot has brought back.
-    pub async fn forget(api: &Kubernetes) -> Result<()> {
-        let patch = json!({ "spec": { "holderIdentity": null } });
-        api.merge(PATH, &patch).await.map(drop).context("unlocking the cluster")
+    /// Fails while another operator changes the cluster. For commands that stop the API, and so cannot hold the lock.
+    pub async fn check(api: &Kubernetes, operator: String, progress: &Progress) -> Result<()> {
+        let lease = Holder { api: api.clone(), operator, lifetime: LIFETIME };
+        lease.wait_for_holder(progress).await.map(drop).context("checking the lock of the cluster")
+    }
+
+    /// Takes the lock again after a restore, which has brought back that of the `former` operator.
+    pub async fn take_back(&self, former: &str) -> Result<()> {
+        let as_former = Holder { operator: former.to_owned(), ..self.lease.clone() };
+        as_former.update(Some(&self.lease.operator), None).await.context("locking the restored cluster")
     }
 
     /// Records the machines that change next. Fails if another operator has the lock.
@@ -239,6 +242,26 @@ mod tests {
         assert_eq!(interrupted, ["w1"]);
         lock.release(false).await.unwrap();
         assert_eq!(take(&api, "ann@laptop").await.unwrap().1, [""; 0]);
+    }
+
+    #[tokio::test]
+    async fn a_check_keeps_the_machines_of_an_interrupted_rollout() {
+        let api = api(Arc::default());
+        let (lock, _) = take(&api, "ann@laptop").await.unwrap();
+        lock.record(&["w1".to_owned()]).await.unwrap();
+        lock.release(true).await.unwrap();
+        Lock::check(&api, "bob@office".to_owned(), &Progress::silent()).await.unwrap();
+        assert_eq!(take(&api, "ann@laptop").await.unwrap().1, ["w1"]);
+    }
+
+    #[tokio::test]
+    async fn after_a_restore_only_the_lock_of_the_snapshot_is_taken_back() {
+        let lease = Arc::new(Mutex::new(Value::Null));
+        let (lock, _) = take(&api(Arc::clone(&lease)), "bob@office").await.unwrap();
+        lease.lock().unwrap()["spec"]["holderIdentity"] = json!("ann@laptop");
+        assert!(lock.take_back("cid@home").await.is_err());
+        lock.take_back("ann@laptop").await.unwrap();
+        assert_eq!(lease.lock().unwrap()["spec"]["holderIdentity"], "bob@office");
     }
 
     #[tokio::test]

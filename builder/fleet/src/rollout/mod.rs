@@ -8,6 +8,7 @@ mod drain;
 pub mod engine;
 mod failed;
 pub mod fleet;
+mod interrupt;
 mod last_upgrade;
 pub(crate) mod lock;
 pub mod machine;

@@ -9,7 +9,7 @@ use serde::Deserialize as _;
 
 use super::engine::{Failure, Report};
 use super::fleet::{Fleet, Preview};
-use super::last_upgrade::LastUpgrade;
+use super::last_upgrade::{LastUpgrade, Snapshot};
 use super::lock::Lock;
 use super::machine::Machine;
 use super::plan::Goal;
@@ -63,10 +63,12 @@ impl<'a> Rollback<'a> {
             "the last upgrade has brought a new minor version of Kubernetes, and has no snapshot: see docs/upgrades.md"
         );
         let restore = last.snapshot.as_ref().map(|taken| {
-            let own = directory.join(snapshot::DIRECTORY).join(taken.file());
-            let path = file.map_or(own, Path::to_owned);
-            let hint = || format!("{} has saved {}: name it with --snapshot", taken.operator, taken.file());
-            snapshot::open(&path).with_context(hint).map(|_| (path, taken.time))
+            let name = Snapshot::name(taken.time);
+            let path = file.map_or_else(|| directory.join(snapshot::DIRECTORY).join(&name), Path::to_owned);
+            let hint = || format!("{} has saved {name}: name it with --snapshot", taken.operator);
+            let is_it = snapshot::fingerprint(&path).with_context(hint)? == taken.fingerprint;
+            ensure!(is_it, "{} is another snapshot. {}", path.display(), hint());
+            Ok((path, taken.time))
         });
         let restore = restore.transpose()?;
         ensure!(restore.is_some() || file.is_none(), "this rollback needs no snapshot, and loses nothing");
@@ -99,17 +101,30 @@ impl<'a> Rollback<'a> {
     /// Workers go first, because kubelets must not be newer than API servers. `report` has the version of each machine.
     pub async fn run(&self, report: &mut Report<String>) -> Result<()> {
         let Self { fleet, api, .. } = *self;
-        let unchanged = async {
+        let unchanged = async || {
             let is_same = LastUpgrade::read(api).await? == self.last;
             ensure!(is_same, "another upgrade has begun meanwhile: run the command again");
-            Ok(())
+            anyhow::Ok(())
         };
         let change = async |machine: &crate::node::Machine| {
             let outcome = upgrade::roll_back(fleet, machine).await;
             outcome.with_context(|| format!("rolling back {}", machine.name)).map_err(Failure::Stop)
         };
-        fleet.roll_out_after(unchanged, &Goal::Once(self.names.clone(), 1), change, report).await?;
-        let machines = fleet.observe(None).await?;
+        fleet.roll_out_after(unchanged(), &Goal::Once(self.names.clone(), 1), change, report).await?;
+        let Some(((path, _), taken)) = self.restore.as_ref().zip(self.last.snapshot.as_ref()) else {
+            return self.check_machines(report).await;
+        };
+        let restore = async |lock: &Lock, _: &[String]| {
+            unchanged().await?;
+            self.check_machines(report).await?;
+            Recovery::new(fleet, CONNECT_TIMEOUT).restore(path).await?;
+            lock.take_back(&taken.operator).await
+        };
+        Lock::hold(api, fleet.operator.clone(), &fleet.progress, restore).await
+    }
+
+    async fn check_machines(&self, report: &Report<String>) -> Result<()> {
+        let machines = self.fleet.observe(None).await?;
         let mut problems: Vec<String> = report.failed.iter().map(|(_, error)| format!("{error:#}")).collect();
         problems
             .extend(upgraded(&machines, &self.last).iter().map(|name| format!("{name} has the new version")));
@@ -121,11 +136,7 @@ impl<'a> Rollback<'a> {
             "the rollback is not finished; run it again later:\n  {}",
             problems.join("\n  ")
         );
-        let Some((path, _)) = &self.restore else { return Ok(()) };
-        // Without the lock, because the snapshot replaces its Lease.
-        Recovery::new(fleet, CONNECT_TIMEOUT).restore(path).await?;
-        Lock::forget(api).await?;
-        LastUpgrade { snapshot: None, raises_kubernetes: false, ..self.last.clone() }.write(api).await
+        Ok(())
     }
 }
 

@@ -7,19 +7,20 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use machine_config::Part;
 use node_api::Verb;
-use node_api::reply::{Accepted, Version};
+use node_api::reply::{Accepted, Stage, Status};
 use node_api::request::EndRequest;
 use progress::{Amount, Outcome};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::fleet::Fleet;
-use super::lock::Lock;
+use crate::node::client::Refused;
 use crate::node::fan_out::{self, Reply};
 use crate::node::{ApiRequest, Target};
 
 /// Each part needs the later ones while it stops. The number is the share of the time, in percent, at which it must be off.
 const ORDER: [(Part, u32); 4] =
     [(Part::Worker, 55), (Part::ControlPlane, 80), (Part::Etcd, 88), (Part::Lb, 92)];
+const SNAPSHOT: &str = "before-shutdown.db";
 const SNAPSHOT_SHARE: u32 = 15;
 /// Longer than PID 1 waits for pods and services.
 const GROUP_WITHIN: Duration = Duration::from_secs(300);
@@ -35,7 +36,7 @@ pub struct Shutdown<'a> {
 }
 
 impl<'a> Shutdown<'a> {
-    /// `within` is the time that a UPS leaves. The shutdown then goes on after any problem.
+    /// `within` is the time that a UPS leaves. No problem stops the shutdown then.
     pub fn new(fleet: &'a Fleet, end: EndRequest, within: Option<Duration>) -> Self {
         Self { fleet, end, within, started: Instant::now() }
     }
@@ -45,17 +46,12 @@ impl<'a> Shutdown<'a> {
             .map_or_else(|| Instant::now() + GROUP_WITHIN, |within| self.started + within * percent / 100)
     }
 
-    /// Refuses while another operator changes the cluster. Goes on without a snapshot, because etcd keeps its data.
-    pub async fn prepare(&self, directory: &Path, snapshot: &str) -> Result<()> {
-        let Fleet { api, operator, progress, .. } = self.fleet;
-        if let Some(api) = api.as_ref().filter(|_| self.within.is_none()) {
-            Lock::hold(api, operator.clone(), progress, async |_, _| Ok(())).await?;
-        }
-        let saving = timeout_at(self.deadline(SNAPSHOT_SHARE), self.fleet.save_snapshot(directory, snapshot));
+    /// A failure is only a note, because etcd keeps its data.
+    pub async fn save_snapshot(&self, directory: &Path) {
+        let saving = timeout_at(self.deadline(SNAPSHOT_SHARE), self.fleet.save_snapshot(directory, SNAPSHOT));
         if let Err(error) = saving.await.context("there is no time for it").flatten() {
-            progress.note(&format!("going on without a snapshot: {error:#}"));
+            self.fleet.progress.note(&format!("continuing without a snapshot: {error:#}"));
         }
-        Ok(())
     }
 
     /// `verb` is a shutdown or a reboot. Returns an error for each machine that did not get the order, or still answers.
@@ -94,10 +90,9 @@ impl<'a> Shutdown<'a> {
         let mut missed = BTreeSet::new();
         while !group.machines.is_empty() && Instant::now() < deadline {
             sleep(POLL).await;
-            let asking =
-                fan_out::send::<Version>(group, &ApiRequest::new(Verb::Version), CONNECT_WITHIN).all();
+            let asking = fan_out::send::<Status>(group, &ApiRequest::new(Verb::Status), CONNECT_WITHIN).all();
             let Ok(replies) = timeout_at(deadline, asking).await else { break };
-            let silent = replies.into_iter().filter(|(_, reply)| reply.is_err());
+            let silent = replies.into_iter().filter(|(_, reply)| has_gone_down(reply));
             let silent: BTreeSet<String> = silent.map(|(machine, _)| machine.name).collect();
             // Twice, because a machine that stops its pods is busy.
             group
@@ -107,6 +102,14 @@ impl<'a> Shutdown<'a> {
         }
         let left = (!group.machines.is_empty()).then(|| format!("no time is left for {}", names(group)));
         task.finish(Outcome::Done(left.unwrap_or_default()));
+    }
+}
+
+/// For a machine that has accepted the order. After a reboot, it may be back before the next poll.
+fn has_gone_down(reply: &Result<Status>) -> bool {
+    match reply {
+        Ok(status) => matches!(status.stage, Stage::Booting | Stage::Up),
+        Err(error) => !error.is::<Refused>(),
     }
 }
 

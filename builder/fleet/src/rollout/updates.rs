@@ -11,11 +11,12 @@ use jiff::Timestamp;
 use super::engine::{Failure, Report};
 use super::fleet::{Fleet, Preview};
 use super::last_upgrade::{LastUpgrade, Snapshot};
-use super::machine::System;
+use super::machine::{Machine, System};
 use super::plan::Goal;
 use super::systems::{self, Systems};
 use super::unattended;
 use super::upgrade::{MachineUpgrade, Upgraded};
+use crate::recovery::snapshot;
 
 #[derive(Debug)]
 pub struct Updates {
@@ -48,7 +49,11 @@ impl Updates {
 
     /// Says what [`Self::roll_out`] would do. Asks a machine of each role whether it accepts the update.
     pub async fn preview(&self, fleet: &Fleet, parallel: usize) -> Result<Preview> {
-        let preview = fleet.preview(&Goal::Systems(self.systems.clone(), parallel)).await?;
+        self.preview_for(fleet, &fleet.observe(None).await?, parallel).await
+    }
+
+    async fn preview_for(&self, fleet: &Fleet, machines: &[Machine], parallel: usize) -> Result<Preview> {
+        let preview = Preview::of(machines, &Goal::Systems(self.systems.clone(), parallel))?;
         let changed = preview.steps.iter().flatten().map(|name| fleet.target.find(name));
         for (role, bundle) in &self.bundles {
             if let Some(Ok(machine)) =
@@ -77,9 +82,11 @@ impl Updates {
             if until.is_some() {
                 self.check_unattended(fleet).await?;
             }
+            let machines = fleet.observe(None).await?;
             // A machine takes one offer at a time, so these would disturb another operator's upgrade.
-            later.replace(self.preview(fleet, parallel).await?.steps.into_iter().flatten().collect());
-            self.record(fleet, directory).await
+            let preview = self.preview_for(fleet, &machines, parallel).await?;
+            later.replace(preview.steps.into_iter().flatten().collect());
+            self.record(fleet, &machines, directory).await
         };
         let upgrade = async |machine: &_| {
             let machine: &crate::node::Machine = machine;
@@ -108,18 +115,18 @@ impl Updates {
         Ok(waiting.map(|machine| machine.name.clone()).collect())
     }
 
-    async fn record(&self, fleet: &Fleet, directory: &Path) -> Result<()> {
+    async fn record(&self, fleet: &Fleet, machines: &[Machine], directory: &Path) -> Result<()> {
         let Some(api) = &fleet.api else { return Ok(()) };
-        let (mut next, needs_snapshot) =
-            LastUpgrade::read(api).await?.next(&fleet.observe(None).await?, &self.systems);
-        if !needs_snapshot {
-            return next.write(api).await;
+        let (mut next, needs_snapshot) = LastUpgrade::read(api).await?.next(machines, &self.systems);
+        if needs_snapshot {
+            // The snapshot contains this record. So after its restore, a repeated rollback has nothing to do.
+            LastUpgrade { snapshot: None, raises_kubernetes: false, ..next.clone() }.write(api).await?;
+            let time = Timestamp::now();
+            let path = fleet.save_snapshot(directory, &Snapshot::name(time)).await?;
+            let fingerprint = snapshot::fingerprint(&path)?;
+            next.snapshot = Some(Snapshot { time, operator: fleet.operator.clone(), fingerprint });
         }
-        let snapshot = Snapshot { time: Timestamp::now(), operator: fleet.operator.clone() };
-        next.snapshot = Some(snapshot.clone());
-        // First, so that a rollback that is interrupted after its restore still finds the record.
-        next.write(api).await?;
-        fleet.save_snapshot(directory, &snapshot.file()).await
+        next.write(api).await
     }
 
     /// Fails if the upgrade needs an operator.

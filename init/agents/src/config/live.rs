@@ -7,18 +7,11 @@ use super::verdict::Proof;
 
 /// Why the machine can use `next` only after a reboot.
 pub(super) fn needs_reboot(running: &MachineConfig, next: &MachineConfig) -> Option<&'static str> {
-    let (now, then) = (&running.network, &next.network);
-    if now.address != then.address {
-        return Some("its own address changes");
-    }
-    if now.addressing != then.addressing {
-        return Some("its subnet, gateway or way of addressing changes");
+    if let Some(why) = running.network.needs_reboot_for(&next.network) {
+        return Some(why);
     }
     if running.header.mac != next.header.mac {
         return Some("it changes to another NIC");
-    }
-    if (&now.link, &now.routes, &now.extra) != (&then.link, &then.routes, &then.extra) {
-        return Some("its NICs, bonds, VLANs, routes or extra networks change");
     }
     let kube_proxy = |config: &MachineConfig| config.cluster.kubernetes.kube_proxy;
     let is_node = running.parts.control_plane.is_some() || running.parts.worker.is_some();

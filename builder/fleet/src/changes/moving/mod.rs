@@ -8,14 +8,15 @@ mod locate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{StreamExt as _, stream};
+use jiff::Timestamp;
 use machine_config::link::Traffic;
-use machine_config::machine::Network;
 use machine_config::{MachineConfig, Part, PlainConfig};
 use node_api::Verb;
+use node_api::health::{STEADY_FOR, Streak};
 use node_api::reply::{ConfigChange, Etcd};
 use node_api::request::EndRequest;
 use progress::{Amount, Outcome};
@@ -23,6 +24,7 @@ use progress::{Amount, Outcome};
 use super::Cluster;
 use crate::cluster::directory;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
+use crate::recovery::snapshot;
 use crate::rollout::configure::configure;
 use crate::rollout::shutdown::Shutdown;
 use crate::rollout::{Failure, Fleet, Goal, Report};
@@ -30,7 +32,6 @@ use crate::wait;
 use left_behind::Left;
 
 const MACHINES_AT_ONCE: usize = 16;
-const SNAPSHOT: &str = "before-move.db";
 /// For slow firmware.
 const HEALTHY_WITHIN: Duration = Duration::from_mins(20);
 
@@ -40,7 +41,7 @@ pub struct MoveOptions {
     pub at: BTreeMap<String, SocketAddr>,
     /// The new addresses work where the machines are.
     pub reboots: bool,
-    /// Goes on without machines that do not answer.
+    /// Continues without a snapshot, and without machines that do not answer.
     pub is_forced: bool,
 }
 
@@ -67,7 +68,7 @@ impl Cluster<'_> {
         let mut wanted: BTreeMap<String, &MachineConfig> = BTreeMap::new();
         wanted.extend(self.current.values().chain(&configs).map(|it| (it.header.machine.to_string(), it)));
         let pairs = || running.iter().filter_map(|(name, old)| Some((old, *wanted.get(name)?)));
-        let moves = || pairs().filter(|(old, new)| !is_same_place(&old.network, &new.network));
+        let moves = || pairs().filter(|(old, new)| old.network.needs_reboot_for(&new.network).is_some());
         let change = |(old, new): (&PlainConfig, &MachineConfig)| {
             (new.header.machine.to_string(), format!("{} -> {}", old.network.address, new.network.address))
         };
@@ -83,7 +84,9 @@ impl Cluster<'_> {
         }
         let renumbered = moves().filter(|(old, new)| old.network.address != new.network.address);
         let members = renumbered.filter(|(_, new)| new.address_for(Traffic::Etcd) == new.network.address);
-        refuse_unnamed(&fleet, &members.map(|(old, _)| old.header.machine.to_string()).collect()).await?;
+        let members = members.map(|(old, _)| old.header.machine.to_string()).collect();
+        // In the middle of a move, members may have no quorum.
+        refuse_unnamed(&fleet, &members, configs.is_empty() || options.is_forced).await?;
         let names: Vec<String> = moving.keys().cloned().collect();
         let stays = |part| fleet.with_parts(&[part]).machines.iter().any(|it| !moving.contains_key(&it.name));
         let is_cold =
@@ -125,41 +128,59 @@ impl Cluster<'_> {
         };
         let (leaving, staying) =
             (with(&|name| moving.contains_key(name)), with(&|name| !moving.contains_key(name)));
-        let end = EndRequest { reason: Some("the cluster moves".to_owned()), ..EndRequest::default() };
-        if !moving.is_empty() {
-            Shutdown::new(&fleet, end.clone(), None).prepare(&self.directory, SNAPSHOT).await?;
-        }
-        self.write_history(&configs)?;
-        for config in configs {
-            directory::write_config(&self.directory, &config, &self.key)?;
-            self.current.insert(config.header.machine.clone(), config);
-        }
-        self.save_for_git()?;
-        self.for_each(&leaving.target, async |machine| self.stage(&leaving.target, machine).await).await?;
-        if !is_cold {
-            fleet.make_way(&leaving.target.machines).await?;
-        }
-        self.write_addresses()?;
-        let verb = if options.reboots { Verb::Reboot } else { Verb::Shutdown };
-        for (machine, reply) in Shutdown::new(&leaving, end, None).run(verb).await? {
-            reply.with_context(|| format!("stopping {}: run the command again", machine.name))?;
+        let (names, is_new): (Vec<String>, _) = (moving.keys().cloned().collect(), !configs.is_empty());
+        let send_off = async {
+            if is_new && !moving.is_empty() {
+                let name = snapshot::name_before("move", Timestamp::now());
+                match fleet.save_snapshot(&self.directory, &name).await {
+                    Ok(_) => {}
+                    Err(error) if options.is_forced => fleet.progress.note(&format!("{error:#}")),
+                    Err(error) => bail!("{error:#}. With --force, the machines move without one"),
+                }
+            }
+            self.write_history(&configs)?;
+            for config in configs {
+                directory::write_config(&self.directory, &config, &self.key)?;
+                self.current.insert(config.header.machine.clone(), config);
+            }
+            self.save_for_git()?;
+            self.for_each(&leaving.target, async |machine| self.stage(&leaving.target, machine).await)
+                .await?;
+            if !is_cold {
+                fleet.make_way(&leaving.target.machines).await?;
+            }
+            self.write_addresses()?;
+            let end = EndRequest { reason: Some("the cluster moves".to_owned()), ..EndRequest::default() };
+            let verb = if options.reboots { Verb::Reboot } else { Verb::Shutdown };
+            for (machine, reply) in Shutdown::new(&leaving, end, None).run(verb).await? {
+                reply.with_context(|| format!("stopping {}: run the command again", machine.name))?;
+            }
+            Ok(())
+        };
+        match (moving.is_empty(), is_cold) {
+            (true, _) => send_off.await?,
+            (false, true) => {
+                fleet.check_lock().await?;
+                send_off.await?;
+            }
+            (false, false) => fleet.locked(&names, send_off).await?,
         }
         let configure = async |machine: &Machine| {
             let outcome = configure(&staying.target, machine, self.envelope(machine)?, &fleet.progress).await;
             outcome.map_err(|(Failure::NoAnswer(error) | Failure::Stop(error))| error)
         };
         self.for_each(&staying.target, configure).await?;
-        for name in &silent {
-            let disk = format!(
-                "has its old address: run this again when it is on, or boot it with `slipway config disk {name}`"
-            );
-            (self.around.report)(name, Ok(disk));
-        }
+        ensure!(
+            silent.is_empty(),
+            "the others have their new configs, but not {}. Run this again when they are on, or boot each with the disk of \
+             `slipway config disk NAME`",
+            silent.join(", ")
+        );
         let is_on = moving.is_empty() || options.reboots;
-        if is_on && silent.is_empty() {
+        if is_on {
             self.finish_move().await?;
         }
-        Ok(is_on && silent.is_empty())
+        Ok(is_on)
     }
 
     async fn for_each(
@@ -180,7 +201,8 @@ impl Cluster<'_> {
     async fn stage(&self, target: &Target, machine: &Machine) -> Result<String> {
         let request = ApiRequest::new(Verb::Configure).with_text(self.envelope(machine)?);
         let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
-        let ConfigChange { serial, .. } = connection.document(&request).await?;
+        let ConfigChange { serial, reboot_because, .. } = connection.document(&request).await?;
+        ensure!(reboot_because.is_some(), "it has not kept config {serial} for its next boot");
         Ok(format!("has stored config {serial} for its next boot"))
     }
 
@@ -189,11 +211,16 @@ impl Cluster<'_> {
         let mut fleet = self.fleet(&[])?;
         let api = fleet.api.take();
         let task = fleet.progress.task("wait", "for all machines at their addresses", Amount::Unknown);
+        let (started, mut streak) = (Instant::now(), Streak::default());
         let is_healthy = async || {
             let mut machines = fleet.observe(None).await?.into_iter();
             let problem =
                 machines.find_map(|it| Some(format!("{} is not healthy: {}", it.name, it.system.err()?)));
-            problem.inspect(|problem| task.message(problem)).map_or(Ok(()), |problem| bail!(problem))
+            let steady = streak.note(started.elapsed(), [(0, problem.is_none())]);
+            let problem = problem.unwrap_or_else(|| "all have only just become healthy".to_owned());
+            task.message(&problem);
+            ensure!(steady >= Some(STEADY_FOR), problem);
+            Ok(())
         };
         wait::until(HEALTHY_WITHIN, is_healthy).await?;
         task.finish(Outcome::Done(String::new()));
@@ -208,14 +235,8 @@ impl Cluster<'_> {
     }
 }
 
-/// The settings for which a machine needs a reboot.
-fn is_same_place(old: &Network, new: &Network) -> bool {
-    (old.address, &old.addressing, &old.link, &old.routes, &old.extra)
-        == (new.address, &new.addressing, &new.link, &new.routes, &new.extra)
-}
-
 /// Without its name, a member at another address would be lost to the others.
-async fn refuse_unnamed(fleet: &Fleet, moving: &BTreeSet<String>) -> Result<()> {
+async fn refuse_unnamed(fleet: &Fleet, moving: &BTreeSet<String>, accepts_doubt: bool) -> Result<()> {
     let mut members = fleet.with_parts(&[Part::Etcd]);
     if members.machines.len() < 2 {
         return Ok(());
@@ -224,10 +245,15 @@ async fn refuse_unnamed(fleet: &Fleet, moving: &BTreeSet<String>) -> Result<()> 
     for (machine, reply) in
         fan_out::send::<Etcd>(&members, &ApiRequest::new(Verb::Etcd), CONNECT_TIMEOUT).all().await
     {
-        // A member that is left behind has no quorum, and so cannot tell.
         let member = reply.with_context(|| format!("asking {} about etcd", machine.name))?.member;
+        let member = member.filter(|member| !member.members.is_empty());
         ensure!(
-            member.is_none_or(|member| member.is_named || member.members.is_empty()),
+            member.is_some() || accepts_doubt,
+            "etcd on {} has no quorum, so it may know its members only by their addresses: repair it, or add --force",
+            machine.name
+        );
+        ensure!(
+            member.is_none_or(|member| member.is_named),
             "etcd knows {} only by its address: upgrade the machine, or wait a minute if it is new",
             machine.name
         );
