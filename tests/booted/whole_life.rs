@@ -114,8 +114,12 @@ fn one_machine(scene @ Scene { cluster, .. }: &Scene) -> Result<()> {
     scene.edit(&[("10.77.0.12", "10.77.0.22")])?;
     ensure!(scene.refusal(&["apply"])?.contains("slipway cluster move"));
     ensure!(scene.refusal(&["move"])?.contains("The others keep running"));
-    let moving =
-        || life::change(cluster, &["move", "--reboot", "--yes"]).map(|printed| println!("{printed}"));
+    // As after a pull from git: no list has the machine's old address.
+    let list = cluster.files().join("node-api/machines.toml");
+    fs::write(&list, fs::read_to_string(&list)?.replace("10.77.0.12", "10.77.0.22"))?;
+    ensure!(life::change(cluster, &["move", "--dry-run"])?.contains("s3: no answer"));
+    let words = ["move", "--reboot", "--yes", "--at", "s3=10.77.0.12"];
+    let moving = || life::change(cluster, &words).map(|printed| println!("{printed}"));
     let gaps = Gaps::during(cluster, moving)?;
     scene.is_whole(["10.77.0.10", "10.77.0.11", "10.77.0.22"])?;
     gaps.check("a machine moved")
