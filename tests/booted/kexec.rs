@@ -1,14 +1,16 @@
 //! Upgrades and reboots without the firmware, under QEMU.
 
+use std::thread;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use e2e::api::Client;
 use e2e::machine::{Machine, Setup};
 use libtest_mimic::Trial;
 
 use crate::bad_upgrade::{IN_SLOT, faulty, good, is_replaced};
 use crate::shared;
-use crate::upgrade::{slipway, upgrade};
+use crate::upgrade::{slipway, text};
 
 const LOADED: &str = "kexec starts version";
 /// UEFI prints this at each boot.
@@ -32,49 +34,53 @@ fn setup() -> Result<Setup> {
 }
 
 /// Runs a command that reboots the machine. Returns whether it has jumped.
-fn jumps(machine: &Machine<'_>, what: &str, command: impl FnOnce() -> Result<()>) -> Result<bool> {
+fn jumps(machine: &Machine<'_>, setup: &Setup, words: &[&str]) -> Result<bool> {
     let count = |text: &str| anyhow::Ok(machine.console()?.matches(text).count());
     let (boots, ups, downs) = (count(FIRMWARE)?, count("machine: up")?, count("shutting down (reboot)")?);
-    command()?;
-    machine.wait_for_line(&["shutting down (reboot)"], downs)?;
-    let started = Instant::now();
-    machine.wait_for_line(&["machine: up"], ups)?;
+    let away = thread::scope(|scope| {
+        let command = scope.spawn(|| slipway(setup, words));
+        let away = machine.wait_for_line(&["shutting down (reboot)"], downs).and_then(|_| {
+            let started = Instant::now();
+            machine.wait_for_line(&["machine: up"], ups).map(|_| started.elapsed())
+        });
+        let (succeeded, printed) = command.join().ok().context("the command has panicked")??;
+        ensure!(succeeded, "{printed}");
+        away
+    })?;
     let has_jumped = count(FIRMWARE)? == boots;
     println!(
-        "{what}, {} kexec: {} s away",
+        "{}, {} kexec: {} s away",
+        words[0],
         if has_jumped { "with" } else { "without" },
-        started.elapsed().as_secs()
+        away.as_secs()
     );
     Ok(has_jumped)
-}
-
-fn reboot(setup: &Setup, options: &[&str]) -> Result<()> {
-    let (succeeded, printed) = slipway(setup, &[&["reboot", "--force"], options].concat())?;
-    ensure!(succeeded, "{printed}");
-    Ok(())
 }
 
 fn secure_boot() -> Result<()> {
     let mut setup = setup()?;
     setup.build_signed_image()?;
+    let update = text(&good(&setup)?);
     let machine = setup.boot_by_firmware(&[], &["--boot", "disk", "--secure-boot"])?;
     machine.wait_for_line(&["machine: up"], 0)?;
-    let why = || slipway(&setup, &["logs", "kexec", "--boot", "1"]).map(|(_, log)| log);
-    ensure!(
-        !jumps(&machine, "the first reboot", || reboot(&setup, &[]))?,
-        "the kernel has no key for the next one"
-    );
-    ensure!(jumps(&machine, "a reboot", || reboot(&setup, &[]))?, "{}", why()?);
-    ensure!(!jumps(&machine, "a reboot", || reboot(&setup, &["--firmware"]))?);
-    let update = good(&setup)?;
-    let (before, started) = (machine.console()?.matches(FIRMWARE).count(), Instant::now());
-    let version = upgrade(&setup, &update)?;
-    println!("an upgrade with kexec: {} s", started.elapsed().as_secs());
-    ensure!(machine.console()?.matches(FIRMWARE).count() == before, "{}", why()?);
-    let (_, log) = slipway(&setup, &["dmesg"])?;
+    let jumps = |words: &[&str]| jumps(&machine, &setup, words);
+    let print = |words: &[&str]| slipway(&setup, words).map(|(_, printed)| printed);
+    let running = || {
+        Ok::<_, anyhow::Error>(
+            Client::admin(&setup.path("cluster")).reply("lb1", &["upgrade", "--status"])?["version"].take(),
+        )
+    };
+    let why = || print(&["logs", "kexec", "--boot", "1"]);
+    ensure!(!jumps(&["upgrade", &update])?, "the first kernel has no key for the next one");
+    let version = running()?;
+    ensure!(jumps(&["reboot", "--force"])?, "{}", why()?);
+    ensure!(!jumps(&["rollback", "--force"])?);
+    ensure!(running()? != version, "the rollback has not changed the version");
+    ensure!(jumps(&["upgrade", &update])?, "{}", why()?);
+    let log = print(&["dmesg"])?;
     ensure!(log.contains("Kernel is locked down"), "the new kernel has lost Secure Boot:\n{log}");
-    ensure!(!jumps(&machine, "a reboot", || reboot(&setup, &["--firmware"]))?);
-    ensure!(slipway(&setup, &["version"])?.1.contains(&version), "the firmware has started another version");
+    ensure!(!jumps(&["reboot", "--force", "--firmware"])?);
+    ensure!(running()? == version, "the firmware has started another version");
     Ok(())
 }
 
