@@ -121,6 +121,10 @@ impl Debian {
         cluster["tls-server-name"] = json!(API.ip());
         let status = lab.status()?;
         let path = status["kubeconfig"].as_str().context("the lab has no place for a kubeconfig")?;
+        // `slipway lab kubectl` looks for its program beside the images of this record.
+        let record = json!({ "images": self.work.with_file_name("slipway/images"), "cluster": self.work, "nodes": [] });
+        fs::write(Path::new(path).with_file_name("up.json"), record.to_string())
+            .context("writing the lab's record")?;
         fs::write(path, config.to_string()).with_context(|| format!("writing {path}"))
     }
 }

@@ -38,6 +38,9 @@ pub struct Args {
     /// Leave out the upgrades, which take half of the time
     #[arg(long)]
     no_upgrade: bool,
+    /// Leave out memory, ports and outages
+    #[arg(long, conflicts_with_all = ["no_upgrade", "lost_worker"])]
+    only_upgrade: bool,
     /// Add a second worker, and measure only what an application notices when the first one loses power
     #[arg(long)]
     lost_worker: bool,
@@ -122,6 +125,23 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
         );
         return Ok(());
     }
+    if !args.only_upgrade {
+        measure_running(system, lab, &mut add)?;
+    }
+    if args.no_upgrade {
+        return Ok(());
+    }
+    wait_until_ready(lab)?;
+    let load = Load::start(&lab.endpoint()?, &Series::ALL)?;
+    system.upgrade(lab)?;
+    wait_until_ready(lab)?;
+    add("upgrade of all nodes, s", load.now().as_secs().to_string());
+    let gaps = Series::ALL.map(|series| seconds(load.longest_gap(series, Duration::ZERO, load.now())));
+    add("outage: upgrade, s", gaps.join(", "));
+    Ok(())
+}
+
+fn measure_running(system: &dyn System, lab: &Lab, mut add: impl FnMut(&str, String)) -> Result<()> {
     sleep(IDLE);
     let status = lab.status()?;
     let directory = LabDir::at(Path::new(status["directory"].as_str().context("the lab has no directory")?));
@@ -144,18 +164,7 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
         let gaps: Vec<String> = outcome.clients.iter().map(|client| seconds(client.gap)).collect();
         add(&format!("outage: {}, s", outcome.event.title), outcome.error.unwrap_or(gaps.join(", ")));
     }
-    measured?;
-    if args.no_upgrade {
-        return Ok(());
-    }
-    wait_until_ready(lab)?;
-    let load = Load::start(&lab.endpoint()?, &Series::ALL)?;
-    system.upgrade(lab)?;
-    wait_until_ready(lab)?;
-    add("upgrade of all nodes, s", load.now().as_secs().to_string());
-    let gaps = Series::ALL.map(|series| seconds(load.longest_gap(series, Duration::ZERO, load.now())));
-    add("outage: upgrade, s", gaps.join(", "));
-    Ok(())
+    measured
 }
 
 fn wait_until_ready(lab: &Lab) -> Result<()> {
