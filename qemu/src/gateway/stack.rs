@@ -21,7 +21,8 @@ use crate::switch::Fabric;
 const BUFFER: usize = 128 << 10;
 /// Keepalives find connections to machines that lost their power.
 const KEEPALIVE_INTERVAL: smoltcp::time::Duration = smoltcp::time::Duration::from_secs(15);
-const KEEPALIVE_TIMEOUT: smoltcp::time::Duration = smoltcp::time::Duration::from_secs(60);
+/// While a machine reads nothing, smoltcp probes its window only every 60 s.
+const KEEPALIVE_TIMEOUT: smoltcp::time::Duration = smoltcp::time::Duration::from_secs(75);
 /// Limits the TCP handshake, and the wait for the last acknowledgement.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first dynamic port (RFC 6335).
