@@ -59,3 +59,15 @@ fn no_service_needs_a_certificate_before_the_clock_is_right() {
         assert!(find(before) < find(after), "{before} comes before {after}");
     }
 }
+
+#[test]
+fn no_service_starts_before_its_configuration_is_written() {
+    fn follows_pki(spec: &ServiceSpec, all: &[(String, ServiceSpec)]) -> bool {
+        let mut before = all.iter().filter(|(_, other)| spec.milestones.contains(&other.name));
+        before.any(|(name, other)| name == "pki" || follows_pki(other, all))
+    }
+    let all = specs();
+    for (name, spec) in all.iter().filter(|(_, spec)| spec.configured) {
+        assert!(follows_pki(spec, &all), "{name}");
+    }
+}
