@@ -72,9 +72,9 @@ pub(super) fn render(config: &MachineConfig, plane: &ControlPlaneConfig, out: &m
     }
 }
 
-/// Followers ask this often whether the leader has left. The usual 2 s would be most of an outage.
+/// Followers ask this often whether the leader has left, and the leader writes to etcd as often. The default is 2 s.
 fn retry_period(config: &MachineConfig) -> Option<&'static str> {
-    (config.cluster.has_fast_failover() && !is_alone(config)).then_some("400ms")
+    (config.cluster.has_fast_failover() && !is_alone(config)).then_some("1s")
 }
 
 /// Leader election and spreading clients need a second control plane.
