@@ -525,7 +525,8 @@ fn one_key_restores_the_defaults_of_kubernetes() {
     let all = |config: &MachineConfig| {
         let files = render(config, NodeIdentity::None).files;
         let text: String = files.iter().map(|file| String::from_utf8_lossy(&file.bytes)).collect();
-        ["retry-period=1s", "ReleaseLeaderElectionLockOnExit", crate::runc::PATH].map(|word| text.contains(word))
+        ["retry-period=1s", "ReleaseLeaderElectionLockOnExit", crate::runc::PATH]
+            .map(|word| text.contains(word))
     };
     assert_eq!(all(&config), [true; 3]);
     config.cluster.kubernetes.fast_failover = Included(false);
