@@ -35,8 +35,7 @@ impl Before {
 #[derive(Debug, PartialEq)]
 struct Object {
     node: String,
-    /// Of a pod, it changes with each write. Of a Node, with its readiness.
-    version: String,
+    /// A kubelet restores a pod's old time after a false alarm, but not that of its Node.
     ready_since: Option<Timestamp>,
 }
 
@@ -47,7 +46,7 @@ pub struct Noticed {
     pub failures: Vec<(Duration, String)>,
     /// The last new server got ready. Exact to a second.
     pub replaced: Option<Duration>,
-    /// The pods and Nodes of healthy machines that Kubernetes has changed.
+    /// The pods and Nodes of healthy machines that were not ready for a time, or are gone.
     pub false_alarms: Vec<String>,
     /// No request has failed lately.
     pub is_over: bool,
@@ -133,7 +132,6 @@ fn object(item: &Value) -> (String, Object) {
     let ready = ready.filter(|_| metadata["deletionTimestamp"].is_null());
     let object = Object {
         node: text(&item["spec"]["nodeName"]).unwrap_or_else(|| name.clone()),
-        version: text(&metadata["resourceVersion"]).filter(|_| item["kind"] == "Pod").unwrap_or_default(),
         ready_since: ready.and_then(|ready| ready["lastTransitionTime"].as_str()?.parse().ok()),
     };
     (name, object)
