@@ -15,6 +15,8 @@ use crate::upgrade::{slipway, text};
 const LOADED: &str = "kexec starts version";
 /// UEFI prints this at each boot.
 const FIRMWARE: &str = "BdsDxe: starting";
+/// With the lab's 256 MiB, a load balancer has no room for the next kernel.
+const MEMORY: &str = "--memory=lb1=512";
 
 pub fn trials() -> Vec<Trial> {
     vec![
@@ -61,7 +63,7 @@ fn secure_boot() -> Result<()> {
     let mut setup = setup()?;
     setup.build_signed_image()?;
     let update = text(&good(&setup)?);
-    let machine = setup.boot_by_firmware(&[], &["--boot", "disk", "--secure-boot"])?;
+    let machine = setup.boot_by_firmware(&[], &["--boot", "disk", "--secure-boot", MEMORY])?;
     machine.wait_for_line(&["machine: up"], 0)?;
     let jumps = |words: &[&str]| jumps(&machine, &setup, words);
     let print = |words: &[&str]| slipway(&setup, words).map(|(_, printed)| printed);
@@ -88,7 +90,7 @@ fn bad_version() -> Result<()> {
     let setup = setup()?;
     let update = faulty(&setup, "exit", IN_SLOT)?;
     for (firmware, by_uefi) in [("uefi", 3), ("bios", 0)] {
-        let machine = setup.boot_by_firmware(&[], &["--boot", "disk", "--firmware", firmware])?;
+        let machine = setup.boot_by_firmware(&[], &["--boot", "disk", "--firmware", firmware, MEMORY])?;
         machine.wait_for_line(&["machine: up"], 0)?;
         is_replaced(&setup, &update)?;
         let console = machine.console()?;

@@ -10,6 +10,7 @@ pub mod etcd;
 pub mod files;
 pub mod image;
 pub mod log_command;
+pub mod memory;
 pub mod monotonic;
 pub mod mounts;
 pub mod notify;

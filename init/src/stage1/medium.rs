@@ -11,7 +11,7 @@ use image_format::medium::{DIRECTORY, FILES, SLOT};
 use image_format::slot::{self, NotTheSlot};
 use node_common::console::{Console, Subject};
 use node_common::monotonic::Monotonic;
-use node_common::paths;
+use node_common::{memory, paths};
 use node_sys::mount::{self, Options};
 
 /// Where the ISO 9660 file system is mounted while its files are copied.
@@ -78,8 +78,7 @@ fn copy_files(device: &Path, root: &Digest) -> Result<(), MediumError> {
         needed = needed.saturating_add(found.len());
     }
     slot::examine(&mut File::open(source.join(SLOT)).map_err(step(format!("opening {SLOT}")))?, root)?;
-    let meminfo = fs::read_to_string("/proc/meminfo").map_err(step("reading /proc/meminfo"))?;
-    let free = available(&meminfo).unwrap_or(u64::MAX);
+    let free = memory::available().map_err(step("reading /proc/meminfo"))?;
     if needed.saturating_add(RESERVE) > free {
         return Err(MediumError::Memory { needed, free });
     }
@@ -108,22 +107,9 @@ fn copy_files(device: &Path, root: &Digest) -> Result<(), MediumError> {
     Ok(())
 }
 
-/// `MemAvailable` of /proc/meminfo in bytes.
-fn available(meminfo: &str) -> Option<u64> {
-    let value = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    value.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn free_memory_is_read_from_meminfo() {
-        let text = "MemTotal:        2014052 kB\nMemFree:          110248 kB\nMemAvailable:    1500000 kB\n";
-        assert_eq!(available(text), Some(1_500_000 * 1024));
-        assert_eq!(available("MemTotal: 1 kB\n"), None);
-    }
 
     #[test]
     fn an_iso_9660_file_system_is_recognised() {

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::{Component, Path};
 use std::thread;
 
+use node_common::memory;
 use node_sys::container;
 use node_sys::mount::{self, Options};
 
@@ -17,7 +18,7 @@ const SPARE_BYTES: u64 = 64 << 20;
 
 /// Unpacks the layers, and makes them the root of this thread. They vanish with the thread and its processes.
 pub(super) fn enter(input: &mut (impl Read + Send), layers: &[u64]) -> io::Result<()> {
-    let (root, free) = (Path::new(ROOT), available_memory()?);
+    let (root, free) = (Path::new(ROOT), memory::available()?);
     let needed = layers.iter().sum::<u64>().saturating_add(SPARE_BYTES);
     if needed > free {
         let (needed, free) = (needed >> 20, free >> 20);
@@ -54,12 +55,6 @@ pub(super) fn enter(input: &mut (impl Read + Send), layers: &[u64]) -> io::Resul
         container::bind_all(Path::new(source), &root.join(target))?;
     }
     container::change_root(root)
-}
-
-fn available_memory() -> io::Result<u64> {
-    let text = fs::read_to_string("/proc/meminfo")?;
-    let kib = text.lines().find_map(|line| line.strip_prefix("MemAvailable:")?.split_whitespace().next());
-    Ok(kib.and_then(|kib| kib.parse::<u64>().ok()).unwrap_or(0).saturating_mul(1024))
 }
 
 fn unpack(layer: impl Read, root: &Path) -> io::Result<()> {

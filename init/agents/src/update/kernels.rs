@@ -28,6 +28,12 @@ pub(super) struct Kernel {
     entry: Entry,
 }
 
+impl Kernel {
+    pub(super) fn bytes(&self) -> u64 {
+        self.entry.length.into()
+    }
+}
+
 /// Lists the kernels. Unreadable ones are left out, because they cannot boot either.
 pub(super) fn list(esp: &mut (impl Read + Seek)) -> io::Result<Vec<Kernel>> {
     let mut volume = Volume::open(esp)?;

@@ -14,7 +14,7 @@ use image_format::uki;
 use machine_config::service::Group;
 use node_common::files::FileError;
 use node_common::notify::Notifier;
-use node_common::paths;
+use node_common::{memory, paths};
 
 use super::{disk, kernels, secure_boot};
 use crate::socket;
@@ -23,6 +23,8 @@ use crate::socket;
 const LOADER: &str = "slipway.loader=";
 /// As the boot loader would count it. The second try is by the firmware, in case only kexec has failed.
 const COUNTED: KernelState = KernelState::Trial(Tries { left: 1, done: 1 });
+/// For the services that still run while the kernel is loaded.
+const RESERVE_BYTES: u64 = 16 << 20;
 
 /// Runs until an error.
 pub fn run() -> Result<(), FileError> {
@@ -56,6 +58,7 @@ fn load() -> Result<String, Box<dyn Error>> {
     let name =
         next(all.iter().map(|kernel| kernel.name)).ok_or("a version on trial needs the boot loader")?;
     let kernel = all.iter().find(|kernel| kernel.name == name).ok_or("the kernel is gone")?;
+    check_room(kernel.bytes(), memory::available()?)?;
     let image = kernels::read(&mut esp, kernel)?;
     let section = |name: &str| {
         let place = uki::section(&image, name)?;
@@ -69,7 +72,7 @@ fn load() -> Result<String, Box<dyn Error>> {
     let command_line = [own].into_iter().chain(loader).collect::<Vec<_>>().join(" ");
     let linux = node_sys::kexec::in_memory(&[needed(".linux")?])?;
     let initramfs = node_sys::kexec::in_memory(&[section(".ucode").unwrap_or_default(), needed(".initrd")?])?;
-    // A machine of 256 MiB has no room for a third copy.
+    // Otherwise there would be a fourth copy.
     drop(image);
     node_sys::kexec::load(&linux, &initramfs, &command_line).map_err(|error| {
         format!("loading the kernel: {error}. The first reboot after `kexec = true` is always so")
@@ -78,6 +81,15 @@ fn load() -> Result<String, Box<dyn Error>> {
         kernels::rename(&mut esp, |other| Some(if other == name { COUNTED } else { other.state }))?;
     }
     Ok(kernel.version.clone())
+}
+
+/// Linux reads our copy into one of its own, and keeps a third for the jump.
+fn check_room(kernel: u64, free: u64) -> Result<(), String> {
+    let needed = kernel.saturating_mul(3).saturating_add(RESERVE_BYTES);
+    if needed > free {
+        return Err(format!("kexec needs {} MiB of memory, and {} MiB are free", needed >> 20, free >> 20));
+    }
+    Ok(())
 }
 
 /// The boot loader's choice, unless that has been tried before.
@@ -94,6 +106,13 @@ fn next(names: impl Iterator<Item = KernelName>) -> Option<KernelName> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_machine_without_room_for_three_copies_uses_its_firmware() {
+        assert_eq!(check_room(39 << 20, 133 << 20), Ok(()));
+        let refusal = check_room(39 << 20, 120 << 20).unwrap_err();
+        assert_eq!(refusal, "kexec needs 133 MiB of memory, and 120 MiB are free");
+    }
 
     #[test]
     fn only_a_good_version_or_the_first_try_of_a_new_one_is_started() {
