@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use e2e::application::Application;
 use e2e::cluster::Cluster;
 use e2e::{cli, wait};
+use jiff::Timestamp;
 use libtest_mimic::Trial;
 
 use crate::outage::{Gaps, Proxy, longest_gap};
@@ -156,8 +158,27 @@ fn three_machines() -> Result<()> {
     let directory = tempfile::tempdir().context("creating a directory for images")?;
     let cluster = boot_from_disks(directory.path(), &three::description(), &["single"])?.0;
     let updates = updates(directory.path(), "second", &["single"], another_version)?;
+    no_request_fails(&cluster, &updates[0])?;
     under_load(&cluster, || cli::run(upgrade(&cluster, &updates)).map(|printed| println!("{printed}")))?;
     three::healthy(&cluster)
+}
+
+/// Upgrades one machine and takes that back. Unlike [`WEB`], this application stops at once and has no budget.
+fn no_request_fails(cluster: &Cluster, update: &Path) -> Result<()> {
+    // Two nodes have no room for both: CoreDNS would preempt a pod.
+    cluster.kubectl(&["scale", "deployment/web", "--replicas=0"])?;
+    let application = Application::start(|words| cli::command(words), cluster.lab(), 3)?;
+    let (files, broken) = (text(&cluster.files()), ["s2".to_owned()].into());
+    for command in [&["upgrade", &text(update)][..], &["rollback"]] {
+        let (before, started) = (application.settle()?, Timestamp::now());
+        cli::run([command, &["--node", "s2", "--cluster", &files]].concat())?;
+        let noticed = application.noticed(&before, started, &broken)?;
+        let is_unnoticed = noticed.failures.is_empty() && noticed.false_alarms.is_empty();
+        ensure!(noticed.replaced.is_some() && is_unnoticed, "{}: {noticed:?}", command[0]);
+    }
+    application.kubectl("delete deployment/app daemonset/watch")?;
+    cluster.kubectl(&["scale", "deployment/web", "--replicas=2"])?;
+    cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=5m"]).map(drop)
 }
 
 fn taken_back() -> Result<()> {
