@@ -95,7 +95,11 @@ fn bad_version() -> Result<()> {
         is_replaced(&setup, &update)?;
         let console = machine.console()?;
         let counts = [LOADED, FIRMWARE, "stage1: root"].map(|text| console.matches(text).count());
-        ensure!(counts == [1, by_uefi, 4], "with {firmware}, jumps, boots and starts are {counts:?}");
+        let said: Vec<&str> = console.lines().filter(|line| line.contains("kexec")).collect();
+        ensure!(
+            counts == [1, by_uefi, 4],
+            "with {firmware}, jumps, boots and starts are {counts:?}: {said:#?}"
+        );
     }
     Ok(())
 }
