@@ -23,7 +23,7 @@ use crate::service_config::{
 use node_common::files::{self, FileError};
 use node_common::monotonic::Monotonic;
 use node_common::notify::Notifier;
-use node_common::paths;
+use node_common::{memory, paths};
 use node_tls::Identity;
 
 const POLL: Duration = Duration::from_mins(1);
@@ -36,7 +36,6 @@ const PAIR_MAX_BYTES: u64 = 64 * 1024;
 const REPLACE_AFTER: Duration = Duration::from_mins(2);
 /// The kernel's limit is 2 KiB on x86-64.
 const CMDLINE_MAX_BYTES: u64 = 4096;
-const MEMINFO_MAX_BYTES: u64 = 16 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PkiAgentError {
@@ -44,6 +43,8 @@ pub enum PkiAgentError {
     Machine(#[from] MachineError),
     #[error(transparent)]
     File(#[from] FileError),
+    #[error("reading the size of the memory: {0}")]
+    Memory(std::io::Error),
     #[error("issuing the certificate {name}: {source}")]
     Issue { name: &'static str, source: PkiError },
     #[error("loading the {issuer:?} CA: {source}")]
@@ -84,8 +85,8 @@ fn serve(notifier: &Notifier) -> Result<(), PkiAgentError> {
     let own = kubelet.as_ref().and_then(|directory| kubelet_pair(directory, KUBELET_CLIENT));
     let published = files::read_text(Path::new(NODE_PAIR), PAIR_MAX_BYTES).ok();
     let identity = identity(own.as_deref(), published.as_deref(), Timestamp::now());
-    let meminfo = files::read_text(Path::new("/proc/meminfo"), MEMINFO_MAX_BYTES)?;
-    let rendered = render(&config, KubeletState { identity, directory: number }, memory_mib(&meminfo));
+    let memory_mib = memory::total().map_err(PkiAgentError::Memory)? >> 20;
+    let rendered = render(&config, KubeletState { identity, directory: number }, memory_mib);
     let changed = write_all(&rendered.files)?;
     if identity != NodeIdentity::Certificate {
         // The kubelet would use it instead of requesting a certificate.
@@ -139,11 +140,6 @@ fn lab_mirror(cmdline: &str) -> Option<HttpUrl> {
     url.to_owned().try_into().ok()
 }
 
-fn memory_mib(meminfo: &str) -> u64 {
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
-    total.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or_default() / 1024
-}
-
 fn renew(issued: &mut Certificates<'_>) -> Result<(), PkiAgentError> {
     for (spec, pair) in issued.renew(Timestamp::now())? {
         write(Readers::Group(spec.readers), &pki(spec.name, "key"), pair.key.as_bytes())?;
@@ -183,11 +179,6 @@ fn pki(name: &str, extension: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn memory_is_read_from_meminfo() {
-        assert_eq!(memory_mib("MemTotal:        4027328 kB\nMemFree:          204800 kB\n"), 3932);
-    }
 
     #[test]
     fn only_the_kernel_command_line_of_a_lab_names_a_mirror() {
