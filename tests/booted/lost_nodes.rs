@@ -2,16 +2,14 @@
 //!
 //! The tests share a cluster with one control plane, and run in order.
 
-use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
-use e2e::application::{Application, Noticed};
+use e2e::application::Application;
 use e2e::cluster::Cluster;
 use e2e::{cli, wait};
-use jiff::Timestamp;
 use libtest_mimic::Trial;
 
 use crate::cluster::{TIMEOUT, rebooted};
@@ -64,26 +62,6 @@ fn boot() -> Result<Scene> {
 }
 
 impl Scene {
-    /// Fails after a false alarm.
-    fn during(&self, broken: &[&str], event: impl FnOnce() -> Result<()>) -> Result<Noticed> {
-        let (before, started) = (self.application.settle()?, Timestamp::now());
-        let broken: BTreeSet<String> = broken.iter().map(ToString::to_string).collect();
-        event()?;
-        let noticed = wait::until("requests succeed", TIMEOUT, || {
-            let noticed = self.application.noticed(&before, started, &broken)?;
-            ensure!(noticed.is_over, "{:?}", noticed.failures.last());
-            Ok(noticed)
-        })?;
-        let Noticed { failures, replaced, false_alarms, .. } = &noticed;
-        println!(
-            "{} requests failed, the last: {:?}; a pod was replaced after {replaced:?}",
-            failures.len(),
-            failures.last()
-        );
-        ensure!(false_alarms.is_empty(), "false alarms: {false_alarms:?}");
-        Ok(noticed)
-    }
-
     /// Waits until the Node is not Ready, and returns the reason.
     fn verdict(&self, node: &str) -> Result<String> {
         let query = r#"jsonpath={.status.conditions[?(@.status=="Unknown")].message}"#;
@@ -103,9 +81,9 @@ impl Scene {
     }
 }
 
-fn reboots(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
+fn reboots(Scene { cluster, application }: &Scene) -> Result<()> {
     for is_drained in [false, true] {
-        let noticed = scene.during(&["w1"], || {
+        let noticed = application.during(&["w1"], || {
             let before = cluster.node_ready("w1", TIMEOUT)?;
             if is_drained {
                 application.kubectl("drain w1 --ignore-daemonsets --delete-emptydir-data")?;
@@ -127,7 +105,7 @@ fn lost_worker(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
     let client = Client::admin(&cluster.files());
     let refusal = |words: &[&str]| anyhow::Ok(String::from_utf8(client.attempt(words)?.stderr)?);
     ensure!(refusal(&["out-of-service", "w1", "--yes"])?.contains("w1 is on"));
-    let noticed = scene.during(&["w1"], || {
+    let noticed = application.during(&["w1"], || {
         cluster.power("kill", "w1")?;
         ensure!(scene.verdict("w1")?.contains(OUR_VERDICT));
         application.kubectl("wait deployment/app --for jsonpath={.status.readyReplicas}=2")?;
@@ -160,7 +138,7 @@ fn cable(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
 
 fn api_away(scene: &Scene) -> Result<()> {
     let client = Client::admin(&scene.cluster.files());
-    let noticed = scene.during(&[], || {
+    let noticed = scene.application.during(&[], || {
         client.reply("s1", &["services", "stop", "kube-apiserver"])?;
         sleep(LONG);
         client.reply("s1", &["services", "start", "kube-apiserver"]).map(|_| sleep(LONG))

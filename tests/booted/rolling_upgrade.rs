@@ -11,7 +11,6 @@ use anyhow::{Context, Result, ensure};
 use e2e::application::Application;
 use e2e::cluster::Cluster;
 use e2e::{cli, wait};
-use jiff::Timestamp;
 use libtest_mimic::Trial;
 
 use crate::outage::{Gaps, Proxy, longest_gap};
@@ -168,13 +167,11 @@ fn no_request_fails(cluster: &Cluster, update: &Path) -> Result<()> {
     // Two nodes have no room for both: CoreDNS would preempt a pod.
     cluster.kubectl(&["scale", "deployment/web", "--replicas=0"])?;
     let application = Application::start(|words| cli::command(words), cluster.lab(), 3)?;
-    let (files, broken) = (text(&cluster.files()), ["s2".to_owned()].into());
+    let files = text(&cluster.files());
     for command in [&["upgrade", &text(update)][..], &["rollback"]] {
-        let (before, started) = (application.settle()?, Timestamp::now());
-        cli::run([command, &["--node", "s2", "--cluster", &files]].concat())?;
-        let noticed = application.noticed(&before, started, &broken)?;
-        let is_unnoticed = noticed.failures.is_empty() && noticed.false_alarms.is_empty();
-        ensure!(noticed.replaced.is_some() && is_unnoticed, "{}: {noticed:?}", command[0]);
+        let run = || cli::run([command, &["--node", "s2", "--cluster", &files]].concat()).map(drop);
+        let noticed = application.during(&["s2"], run)?;
+        ensure!(noticed.replaced.is_some() && noticed.failures.is_empty(), "{}: {noticed:?}", command[0]);
     }
     application.kubectl("delete deployment/app daemonset/watch")?;
     cluster.kubectl(&["scale", "deployment/web", "--replicas=2"])?;

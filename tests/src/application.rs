@@ -90,6 +90,26 @@ impl Application {
         })
     }
 
+    /// Fails after a false alarm.
+    pub fn during(&self, broken: &[&str], event: impl FnOnce() -> Result<()>) -> Result<Noticed> {
+        let (before, started) = (self.settle()?, Timestamp::now());
+        let broken: BTreeSet<String> = broken.iter().map(ToString::to_string).collect();
+        event()?;
+        let noticed = wait::until("requests succeed", TIMEOUT, || {
+            let noticed = self.noticed(&before, started, &broken)?;
+            ensure!(noticed.is_over, "{:?}", noticed.failures.last());
+            Ok(noticed)
+        })?;
+        let Noticed { failures, replaced, false_alarms, .. } = &noticed;
+        println!(
+            "{} requests failed, the last: {:?}; a pod was replaced after {replaced:?}",
+            failures.len(),
+            failures.last()
+        );
+        ensure!(false_alarms.is_empty(), "false alarms: {false_alarms:?}");
+        Ok(noticed)
+    }
+
     /// Clients on `broken` machines do not count.
     pub fn noticed(&self, before: &Before, event: Timestamp, broken: &BTreeSet<String>) -> Result<Noticed> {
         let after = |time: Timestamp| Duration::try_from(time.duration_since(event)).ok();

@@ -1,7 +1,7 @@
 //! containerd's runc: on a node that is drained or shuts down, the signal that stops a container comes a little later.
 //!
-//! Kubernetes stops a pod and takes it out of its Services at the same time. Other nodes would send it requests for another
-//! second, and these would fail.
+//! Kubernetes stops a pod and takes it out of its Services at the same time. Other nodes send it requests until
+//! their kube-proxy has new rules, and these would fail.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -18,15 +18,15 @@ use crate::{machine, node_client};
 pub const PROGRAM: &str = "runc";
 pub(crate) const PATH: &str = "/usr/lib/slipway/runc";
 pub(crate) const RUNC: &str = "/usr/bin/runc";
-/// kube-proxy changes its rules once a second.
-pub(crate) const DELAY: Duration = Duration::from_secs(2);
+/// kube-proxy changes its rules once a second, and needs longer while its node starts the replacements.
+pub(crate) const DELAY: Duration = Duration::from_secs(5);
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// Returns only after an error.
 pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     if is_stop(&arguments) {
-        std::thread::sleep(delay());
+        wait();
     }
     eprintln!("running {RUNC}: {}", Command::new(RUNC).args(arguments).exec());
     ExitCode::FAILURE
@@ -37,15 +37,29 @@ fn is_stop(arguments: &[OsString]) -> bool {
     matches!(arguments, [.., verb, _, signal] if verb == "kill" && signal != "9")
 }
 
-fn delay() -> Duration {
-    if let Ok(text) = files::read_text(Path::new(paths::PODS_STOP_AT), 64) {
-        return Duration::from_millis(text.parse().unwrap_or(0)).saturating_sub(uptime());
+fn wait() {
+    if left_in_shutdown().is_none() {
+        return std::thread::sleep(delay(own_node().as_ref()));
     }
-    let node = machine::load_plain().ok().and_then(|config| {
-        let path = format!("/api/v1/nodes/{}", config.header.machine);
-        node_client::request::<Value>("GET", &path, ANSWER_WITHIN).ok()
-    });
-    if node.is_some_and(|node| node["spec"]["unschedulable"] == true) { DELAY } else { Duration::ZERO }
+    // `logind` moves the time with each pod that it deletes.
+    while let Some(left) = left_in_shutdown().filter(|left| !left.is_zero()) {
+        std::thread::sleep(left);
+    }
+}
+
+fn left_in_shutdown() -> Option<Duration> {
+    let text = files::read_text(Path::new(paths::PODS_STOP_AT), 64).ok()?;
+    Some(Duration::from_millis(text.parse().unwrap_or(0)).saturating_sub(uptime()))
+}
+
+fn own_node() -> Option<Value> {
+    let path = format!("/api/v1/nodes/{}", machine::load_plain().ok()?.header.machine);
+    node_client::request("GET", &path, ANSWER_WITHIN).ok()
+}
+
+/// A drain keeps the API busy, so a late answer must not end the delay.
+fn delay(node: Option<&Value>) -> Duration {
+    if node.is_none_or(|node| node["spec"]["unschedulable"] == true) { DELAY } else { Duration::ZERO }
 }
 
 #[cfg(test)]
@@ -57,5 +71,12 @@ mod tests {
         let is_stop = |words: &str| is_stop(&words.split(' ').map(OsString::from).collect::<Vec<_>>());
         assert!(is_stop("--root /run/runc kill abc 15") && is_stop("kill abc 3"));
         assert!(!is_stop("kill abc 9") && !is_stop("kill --all abc 9") && !is_stop("start abc"));
+    }
+
+    #[test]
+    fn only_a_node_that_is_known_to_take_pods_stops_them_at_once() {
+        assert_eq!(delay(Some(&serde_json::json!({ "spec": {} }))), Duration::ZERO);
+        assert_eq!(delay(Some(&serde_json::json!({ "spec": { "unschedulable": true } }))), DELAY);
+        assert_eq!(delay(None), DELAY);
     }
 }

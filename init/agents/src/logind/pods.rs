@@ -12,7 +12,7 @@ use crate::cluster::replies::{Found, List, Metadata};
 use crate::health::uptime;
 use crate::{machine, node_client, runc};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// For the kubelet to report the shutdown. Before, the scheduler could put the new pods on this node.
 const HEAD_START: Duration = Duration::from_millis(500);
 const DELETE_WITHIN: Duration = Duration::from_secs(5);
@@ -25,12 +25,15 @@ pub(super) fn hold() -> Vec<Metadata> {
         tracing::warn!(error, "listing the node's pods");
         Vec::new()
     });
-    let delay = if pods.is_empty() { Duration::ZERO } else { HEAD_START + runc::DELAY };
+    stop_after(if pods.is_empty() { Duration::ZERO } else { HEAD_START + runc::DELAY });
+    pods
+}
+
+fn stop_after(delay: Duration) {
     let at = uptime().saturating_add(delay).as_millis().to_string();
     if let Err(error) = files::replace(Path::new(paths::PODS_STOP_AT), at.as_bytes(), 0o644) {
         tracing::warn!(%error, "delaying the end of pods");
     }
-    pods
 }
 
 pub(super) fn delete(pods: &[Metadata]) {
@@ -43,6 +46,7 @@ pub(super) fn delete(pods: &[Metadata]) {
         if let Err(error) = node_client::request::<IgnoredAny>("DELETE", &path, ANSWER_WITHIN) {
             tracing::warn!(error, path, "deleting a pod");
         }
+        stop_after(runc::DELAY);
     }
 }
 
