@@ -16,6 +16,8 @@ spec:
         - name: app
           image: slipway.local/http-echo:1
           imagePullPolicy: Never
+          # Without a probe, a new pod gets requests before it listens.
+          readinessProbe: { tcpSocket: { port: 8080 }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 30 }
           # Without a request, the pod gets no CPU time while others start.
           resources: { requests: { cpu: 100m } }
 ---
