@@ -34,6 +34,7 @@ jobs:
           - minor-versions
           - networks
           - patches
+          - pools
           - release
           - rolling-upgrades
           - trials

@@ -40,6 +40,10 @@ impl Client {
         self.run(&Request::Machine { machine: machine.to_owned(), order, timeout_ms })
     }
 
+    pub fn replace_disks(&mut self, spare: &str) -> Result<()> {
+        self.run(&Request::ReplaceDisks { machine: spare.to_owned() })
+    }
+
     /// Adds a fault to a machine, in place of one of the same kind.
     pub fn add_fault(&mut self, machine: &str, fault: Fault) -> Result<()> {
         self.run(&Request::Fault { machine: machine.to_owned(), fault })

@@ -82,6 +82,10 @@ impl LabDir {
         read_json(&self.path.join(DESCRIPTION))
     }
 
+    pub fn write_spec(&self, spec: &LabSpec) -> Result<()> {
+        write_json(&self.path.join(DESCRIPTION), spec)
+    }
+
     /// Whether `Labs::create` made this directory.
     pub fn is_lab(&self) -> bool {
         self.path.join(DESCRIPTION).is_file()
@@ -219,8 +223,8 @@ impl Labs {
             .mode(0o700)
             .create(&dir.path)
             .doing(on("creating", &dir.path))?;
-        write_json(&dir.path.join(DESCRIPTION), spec)?;
-        for machine in &spec.machines {
+        dir.write_spec(spec)?;
+        for machine in spec.with_spares() {
             let path = dir.machine(&machine.name);
             fs::create_dir_all(&path).doing(on("creating", &path))?;
         }

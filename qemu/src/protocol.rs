@@ -41,6 +41,10 @@ pub enum Request {
         #[serde(default, rename = "timeout-ms")]
         timeout_ms: Option<u64>,
     },
+    /// Give a spare machine new disks, while it is off.
+    ReplaceDisks {
+        machine: String,
+    },
     /// Add a fault to a machine.
     Fault {
         machine: String,

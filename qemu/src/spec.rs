@@ -87,6 +87,9 @@ pub struct LabSpec {
     /// The machines are added to its hosts when the lab starts.
     pub network: Network,
     pub machines: Vec<MachineSpec>,
+    /// Machines that a client can add later. It then lists them in `machines`, too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub spares: Vec<MachineSpec>,
     #[serde(default)]
     pub forwards: Vec<ForwardSpec>,
     /// Whether to record all frames in `network.pcap`.
@@ -101,15 +104,19 @@ pub struct LabSpec {
 }
 
 impl LabSpec {
+    pub fn with_spares(&self) -> impl Iterator<Item = &MachineSpec> {
+        self.machines.iter().chain(self.spares.iter().filter(|spare| !self.machines.contains(spare)))
+    }
+
     /// Conflicts between machines, and relative paths.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        for (index, machine) in self.machines.iter().enumerate() {
+        for (index, machine) in self.with_spares().enumerate() {
             let name = &machine.name;
             if !is_name(name) {
                 problems.push(format!("machine name {name:?} is not made of a-z, 0-9 and -"));
             }
-            let earlier = self.machines.iter().take(index);
+            let earlier = self.with_spares().take(index);
             for other in earlier {
                 if other.name == *name {
                     problems.push(format!("there are two machines named {name}"));

@@ -112,6 +112,7 @@ impl Scene {
             cpu: Some(0),
         };
         let spec = LabSpec {
+            spares: Vec::new(),
             name: name.parse()?,
             driver: DriverSpec::Uml {},
             network: Network {

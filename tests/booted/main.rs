@@ -30,6 +30,7 @@ mod outage;
 mod own_objects;
 mod patches;
 mod policies;
+mod pools;
 mod postgres;
 mod release;
 mod rolling_upgrade;
@@ -95,6 +96,7 @@ fn main() -> ExitCode {
             web::trials(),
             ha::trials(),
             lost_nodes::trials(),
+            pools::trials(),
             rolling_upgrade::trials(),
             life::trials(),
             whole_life::trials(),

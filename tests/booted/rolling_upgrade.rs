@@ -99,7 +99,11 @@ fn boot() -> Result<Scene> {
 }
 
 /// Returns a cluster with the pods of [`WEB`], and the updates to its version.
-fn boot_from_disks(directory: &Path, description: &str, roles: &[&str]) -> Result<(Cluster, Vec<PathBuf>)> {
+pub fn boot_from_disks(
+    directory: &Path,
+    description: &str,
+    roles: &[&str],
+) -> Result<(Cluster, Vec<PathBuf>)> {
     let images = text(&directory.join("images"));
     let options = ["--artifact", "disk", "--component", "kernel-um", "--component", "kubectl"];
     let updates = build(Path::new(&images), roles, &options)?;
@@ -111,7 +115,7 @@ fn boot_from_disks(directory: &Path, description: &str, roles: &[&str]) -> Resul
 }
 
 /// Builds updates for `roles` from a changed copy of the checkout.
-fn updates(
+pub fn updates(
     directory: &Path,
     name: &str,
     roles: &[&str],
@@ -129,7 +133,7 @@ fn build(out: &Path, roles: &[&str], options: &[&str]) -> Result<Vec<PathBuf>> {
 }
 
 /// The arguments of `slipway upgrade`.
-fn upgrade(cluster: &Cluster, updates: &[PathBuf]) -> Vec<String> {
+pub fn upgrade(cluster: &Cluster, updates: &[PathBuf]) -> Vec<String> {
     let files = updates.iter().map(|path| text(path));
     let options = ["--all".to_owned(), "--cluster".to_owned(), text(&cluster.files())];
     std::iter::once("upgrade".to_owned()).chain(files).chain(options).collect()
@@ -219,7 +223,7 @@ fn taken_back() -> Result<()> {
     cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=5m"]).map(drop)
 }
 
-fn another_version(checkout: &Path) -> Result<()> {
+pub fn another_version(checkout: &Path) -> Result<()> {
     change_profile(checkout, "services/update.toml", "TRIAL_MINUTES = \"10\"", "TRIAL_MINUTES = \"9\"")
 }
 

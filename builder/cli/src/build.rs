@@ -137,12 +137,7 @@ pub fn add_settings(profiles: &mut Profiles, plan: &Plan) -> anyhow::Result<()> 
 }
 
 pub fn roles_of(plan: &Plan) -> Vec<String> {
-    plan.machines
-        .iter()
-        .map(|machine| machine.role.to_string())
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .collect()
+    plan.recipients().map(|machine| machine.role.to_string()).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Signs with the Secure Boot key, if there is one.

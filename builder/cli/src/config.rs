@@ -350,7 +350,7 @@ mod tests {
         let (secrets, configs) = demo();
         let ca = trust::pki::CertInfo::from_pem(secrets.node_api_ca.certificate.as_pem()).unwrap();
         for config in configs {
-            let info = trust::pki::CertInfo::from_pem(config.api.certificate.as_pem()).unwrap();
+            let info = trust::pki::CertInfo::from_pem(config.api.pair().0).unwrap();
             assert_eq!(info.dns_names, [config.header.machine.as_str()]);
             assert_eq!(info.addresses, [std::net::IpAddr::from(config.network.address)]);
             assert!(info.for_servers && !info.for_clients && !info.is_authority);

@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod kubernetes;
 pub mod monitor;
 pub mod node;
+pub mod pool;
 pub mod probe;
 pub mod recovery;
 pub mod rollout;

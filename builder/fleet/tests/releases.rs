@@ -19,7 +19,7 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use images::profile::Catalog;
 use machine_config::machine::Header;
-use machine_config::{MachineConfig, first_release};
+use machine_config::{MachineConfig, schema};
 use node_api::reply::ConfigChange;
 use progress::Progress;
 use rustls::ServerConfig;
@@ -53,8 +53,8 @@ impl FakeMachine {
 
     /// Returns the address of its node API, which runs until the test ends.
     async fn start(self: Arc<Self>, config: &MachineConfig) -> SocketAddr {
-        let chain = CertificateDer::pem_slice_iter(config.api.certificate.as_pem().as_bytes());
-        let key = PrivateKeyDer::from_pem_slice(config.api.key.as_pem().as_bytes()).unwrap();
+        let chain = CertificateDer::pem_slice_iter(config.api.pair().0.as_bytes());
+        let key = PrivateKeyDer::from_pem_slice(config.api.pair().1.as_bytes()).unwrap();
         let tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -101,7 +101,7 @@ impl FakeMachine {
     fn accept(&self, envelope: &[u8]) -> Value {
         let verified = verify(envelope, &[signer(envelope).unwrap()]).unwrap();
         let text = str::from_utf8(verified.payload()).unwrap();
-        let unknown = first_release::unknown_settings(&toml::from_str(text).unwrap());
+        let unknown = schema::refused_by(schema::Reader::FirstRelease, &toml::from_str(text).unwrap());
         assert!(unknown.is_empty() || !self.is_of_first_release, "machines of 35c7354 refuse {unknown:?}");
         let header = MachineConfig::parse(text).unwrap().header;
         assert_eq!(header.machine.as_str(), self.name);

@@ -25,8 +25,8 @@ use jiff::Timestamp;
 use machine_config::MachineConfig;
 use node_api::Verb;
 use node_api::reply::{
-    Certificates, Config, ConfigChange, ConfigTrial, Etcd, EtcdMember, Memory, Network, Services, Stage,
-    Status, TrialPhase, Upgrade, UpgradePhase,
+    Certificates, Config, ConfigChange, ConfigTrial, Etcd, EtcdMember, Member, MemberState, Members, Memory,
+    Network, Services, Stage, Status, TrialPhase, Upgrade, UpgradePhase,
 };
 use progress::Progress;
 use rustls::ServerConfig;
@@ -35,6 +35,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::Serialize;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
+use trust::pki::{CertInfo, Validity, member};
 
 /// Workers, besides two load balancers, three members of etcd and three control planes.
 const WORKERS: usize = 292;
@@ -49,6 +50,8 @@ struct Connections {
     most: AtomicUsize,
     /// A machine that accepts requests and does not reply.
     dead: Mutex<String>,
+    /// The list of all control planes.
+    members: Mutex<Members>,
 }
 
 struct Machine {
@@ -64,13 +67,14 @@ fn json(value: &impl Serialize) -> Bytes {
 }
 
 impl Machine {
-    async fn answer(&self, request: Request<Incoming>) -> Bytes {
+    async fn answer(&self, request: Request<Incoming>, members: &Mutex<Members>) -> Bytes {
         let path = request.uri().path().to_owned();
         let is_order = request.method() == "POST";
         let body = request.into_body().collect().await.unwrap().to_bytes();
         let serial = self.serial.load(Ordering::Relaxed);
         match path.as_str() {
             "/v1/status" => json(&self.status(serial)),
+            "/v1/members" => json(&*members.lock().unwrap()),
             "/v1/config" => json(&self.first_config),
             "/v1/services" => json(&Services { services: Vec::new() }),
             "/v1/certificates" => json(&Certificates { certificates: Vec::new() }),
@@ -156,8 +160,8 @@ fn member(name: &str) -> EtcdMember {
 
 /// Starts the node API of a machine, and returns its address.
 async fn serve(config: &MachineConfig, connections: Arc<Connections>) -> SocketAddr {
-    let certificate = CertificateDer::from_pem_slice(config.api.certificate.as_pem().as_bytes()).unwrap();
-    let key = PrivateKeyDer::from_pem_slice(config.api.key.as_pem().as_bytes()).unwrap();
+    let certificate = CertificateDer::from_pem_slice(config.api.pair().0.as_bytes()).unwrap();
+    let key = PrivateKeyDer::from_pem_slice(config.api.pair().1.as_bytes()).unwrap();
     let tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
@@ -196,7 +200,9 @@ async fn serve(config: &MachineConfig, connections: Arc<Connections>) -> SocketA
                         if *connections.dead.lock().unwrap() == machine.name {
                             std::future::pending::<()>().await;
                         }
-                        Ok::<_, hyper::Error>(Response::new(Full::new(machine.answer(request).await)))
+                        Ok::<_, hyper::Error>(Response::new(Full::new(
+                            machine.answer(request, &connections.members).await,
+                        )))
                     });
                     let serving = hyper::server::conn::http1::Builder::new();
                     let _ = serving.serve_connection(TokioIo::new(stream), answer).await;
@@ -238,9 +244,8 @@ struct Large {
 }
 
 impl Large {
-    fn start() -> Self {
+    fn start(text: String) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let text = description();
         let connections = Arc::new(Connections::default());
         let site = Site::Lab { name: "large".to_owned(), ports: None };
         let mut large = Self { text, directory, connections, site };
@@ -268,7 +273,7 @@ impl Large {
 
 #[test]
 fn a_monitor_follows_300_machines_over_a_connection_each_and_marks_a_dead_one() {
-    let large = Large::start();
+    let large = Large::start(description());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let monitor = Monitor::start(large.target(), None, Duration::from_secs(5));
@@ -298,7 +303,7 @@ fn a_monitor_follows_300_machines_over_a_connection_each_and_marks_a_dead_one() 
 
 #[test]
 fn a_label_reaches_300_machines_over_a_bounded_number_of_connections() {
-    let large = Large::start();
+    let large = Large::start(description());
     let Large { text, connections, site, .. } = &large;
     let (cluster, key, catalog) = (large.cluster(), large.key(), Catalog::shipped().unwrap());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -343,6 +348,84 @@ fn a_label_reaches_300_machines_over_a_bounded_number_of_connections() {
     );
 }
 
+async fn with_members(count: u32) -> Large {
+    let mut large = tokio::task::spawn_blocking(|| Large::start(fleet::cluster::examples::POOL.to_owned()))
+        .await
+        .unwrap();
+    let mut config =
+        directory::read_any_configs(&large.cluster()).unwrap().remove(&"web".parse().unwrap()).unwrap();
+    let Site::Lab { ports: Some(ports), .. } = &mut large.site else { panic!() };
+    for address in (1..=count).map(std::net::Ipv4Addr::from) {
+        let own = member::generate("web", Validity::starting(Timestamp::now(), TRIAL).unwrap()).unwrap();
+        let name = CertInfo::from_pem(&own.certificate).unwrap().common_name;
+        config.header.machine = name.parse().unwrap();
+        (config.api.certificate, config.api.key) = (own.certificate.try_into().ok(), own.key.try_into().ok());
+        ports
+            .addresses
+            .insert((address, node_api::PORT).into(), serve(&config, large.connections.clone()).await);
+        large.connections.members.lock().unwrap().members.push(Member {
+            name,
+            address: Some(address),
+            state: MemberState::Active,
+        });
+    }
+    large
+}
+
+async fn answering(target: &Target) -> usize {
+    let replies =
+        fan_out::send::<Status>(target, &ApiRequest::new(Verb::Status), Duration::from_secs(60)).all().await;
+    replies.iter().filter(|(_, reply)| reply.is_ok()).count()
+}
+
+#[tokio::test]
+async fn status_finds_1000_members() {
+    // Each simulated machine listens on a socket.
+    let files = rustix::process::Resource::Nofile;
+    let limit = rustix::process::getrlimit(files);
+    rustix::process::setrlimit(files, rustix::process::Rlimit { current: limit.maximum, ..limit }).unwrap();
+    let (large, started) = (with_members(1000).await, Instant::now());
+    assert_eq!(answering(&large.target()).await, 1001);
+    println!("status of 1000 members: {:.1} s", started.elapsed().as_secs_f64());
+}
+
+#[tokio::test]
+async fn a_member_cannot_pose_as_another_or_as_a_server() {
+    let mut target = with_members(2).await.target();
+    assert_eq!(answering(&target).await, 3);
+    let impostor = target.machines[1].address.clone();
+    target.machines.iter_mut().for_each(|machine| machine.address = impostor.clone());
+    assert_eq!(answering(&target).await, 1);
+}
+
+#[tokio::test]
+async fn members_are_found_while_no_control_plane_answers() {
+    let mut large = with_members(2).await;
+    assert!(!large.target().pools.unwrap().is_cached);
+    let Site::Lab { ports: Some(ports), .. } = &mut large.site else { panic!() };
+    ports.machines.clear();
+    assert!(large.target().pools.unwrap().is_cached);
+    assert_eq!(answering(&large.target()).await, 2);
+}
+
+#[tokio::test]
+async fn a_monitor_follows_members_that_come_and_go() {
+    let large = with_members(2).await;
+    let later = large.connections.members.lock().unwrap().members.pop().unwrap();
+    let (monitor, begun) = (Monitor::start(large.target(), None, Duration::from_secs(5)), Instant::now());
+    large.connections.members.lock().unwrap().members = vec![later.clone()];
+    while !monitor
+        .overview()
+        .machines
+        .iter()
+        .map(|it| (&*it.name, it.level))
+        .eq([("s1", Level::Good), (&*later.name, Level::Good)])
+    {
+        assert!(begun.elapsed() < Duration::from_secs(120), "{:?}", monitor.overview().machines);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
 /// Starts the node APIs on a thread of their own.
 fn start(cluster: &Path, key: &Path, connections: &Arc<Connections>) -> BTreeMap<String, SocketAddr> {
     let key = fleet::cluster::keys::load_signing_key(Some(key)).unwrap();
@@ -350,7 +433,7 @@ fn start(cluster: &Path, key: &Path, connections: &Arc<Connections>) -> BTreeMap
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let addresses = runtime.block_on(async {
         let mut addresses = BTreeMap::new();
-        for (name, config) in &configs {
+        for (name, config) in configs.iter().filter(|(_, config)| config.header.pool.is_none()) {
             addresses.insert(name.to_string(), serve(config, Arc::clone(connections)).await);
         }
         addresses

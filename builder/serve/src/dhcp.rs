@@ -132,8 +132,10 @@ pub fn answer(datagram: &[u8], port: Port, machines: &Machines, service: &Servic
     // After its UUID was requested, UEFI sends it in place of the MAC address.
     let mac = <[u8; 6]>::try_from(request.chaddr()).ok().map(Mac);
     let client = Identity { macs: mac.into_iter().collect(), uuid: options.uuid(), serial: None };
-    let machine = machines.find(&client);
-    if machine.is_none() && (!service.subnets.is_empty() || !machines.some_have_only_a_serial()) {
+    let machine = machines.listed(&client);
+    // iPXE then sends all identifiers.
+    let may_be_known = machines.some_have_only_a_serial() || machines.pool().is_some();
+    if machine.is_none() && (!service.subnets.is_empty() || !may_be_known) {
         return Err(Ignored::UnknownMachine(client));
     }
     let subnet = machine

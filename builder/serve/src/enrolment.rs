@@ -1,5 +1,6 @@
 //! Sends a config only to machines with an approved code, and tells them which disk an operator has chosen.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use trust::enrolment::{Code, Disk, DiskRequest, Request};
@@ -23,13 +24,13 @@ pub struct Enrolments {
 pub enum Decision<'a> {
     UnknownMachine(Identity),
     Wait {
-        machine: &'a Machine,
+        machine: Cow<'a, Machine>,
         code: Code,
         /// The code was not reported before.
         is_new: bool,
     },
     /// The config of this machine may be encrypted to its key.
-    Give(&'a Machine),
+    Give(Cow<'a, Machine>),
 }
 
 impl Enrolments {

@@ -2,6 +2,7 @@
 //!
 //! MAC address, UUID and serial number select a machine. They prove nothing: any client can send them.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::net::Ipv4Addr;
 
@@ -31,6 +32,7 @@ impl fmt::Display for Identity {
 pub struct Machine {
     pub name: String,
     pub role: String,
+    /// Unspecified for a pool, which stands for all clients that are no other machine.
     pub address: Ipv4Addr,
     pub mac: Option<Mac>,
     /// The bond or VLAN over which the machine asks for its config.
@@ -40,6 +42,20 @@ pub struct Machine {
 }
 
 impl Machine {
+    pub fn is_pool(&self) -> bool {
+        self.address.is_unspecified()
+    }
+
+    /// The name of its config: its own, or that of its pool.
+    pub fn signed_for(&self) -> &str {
+        self.name.split('.').next().unwrap_or_default()
+    }
+
+    /// A member makes its real name only when it has a disk.
+    fn member(&self, mac: Mac) -> Self {
+        Self { name: format!("{}.{mac}", self.name).replace(':', ""), mac: Some(mac), ..self.clone() }
+    }
+
     /// At least one of the configured identifiers is equal, and none differs.
     fn is(&self, client: &Identity) -> bool {
         let mac = self.mac.filter(|_| !client.macs.is_empty()).map(|mac| client.macs.contains(&mac));
@@ -59,12 +75,25 @@ fn is_same_uuid(one: Uuid, other: Uuid) -> bool {
 pub struct Machines(pub Vec<Machine>);
 
 impl Machines {
-    pub fn find(&self, client: &Identity) -> Option<&Machine> {
+    pub fn find(&self, client: &Identity) -> Option<Cow<'_, Machine>> {
+        let member = || Some(Cow::Owned(self.pool()?.member(*client.macs.first()?)));
+        self.listed(client).map(Cow::Borrowed).or_else(member)
+    }
+
+    pub fn listed(&self, client: &Identity) -> Option<&Machine> {
         self.0.iter().find(|machine| machine.is(client))
     }
 
-    pub fn named(&self, name: &str) -> Option<&Machine> {
-        self.0.iter().find(|machine| machine.name == name)
+    pub fn pool(&self) -> Option<&Machine> {
+        self.0.iter().find(|machine| machine.is_pool())
+    }
+
+    pub fn named(&self, name: &str) -> Option<Cow<'_, Machine>> {
+        let Some((_, mac)) = name.split_once('.') else {
+            return self.0.iter().find(|machine| machine.name == name).map(Cow::Borrowed);
+        };
+        let [_, _, mac @ ..] = u64::from_str_radix(mac, 16).ok()?.to_be_bytes();
+        Some(self.pool()?.member(Mac(mac))).filter(|member| member.name == name).map(Cow::Owned)
     }
 
     /// DHCP requests have no serial number, so a client may be one of these machines.
@@ -127,5 +156,19 @@ pub(crate) mod tests {
         let other_uuid =
             Identity { uuid: Some(Uuid::from_u128(1)), serial: Some("S2".to_owned()), macs: vec![] };
         assert_eq!(found(&other_uuid), None);
+    }
+
+    #[test]
+    fn with_a_pool_each_other_client_is_a_member_of_its_own() {
+        let mut machines = machines();
+        machines.0.push(Machine { address: Ipv4Addr::UNSPECIFIED, ..machine("web", 0) });
+        let find = |mac| machines.find(&Identity { macs: vec![mac], ..Identity::default() }).unwrap();
+        let member = find(Mac([2; 6]));
+        assert_eq!(
+            (&*find(LB1).name, &*member.name, member.signed_for()),
+            ("lb1", "web.020202020202", "web")
+        );
+        assert_eq!(machines.named("web.020202020202"), Some(member));
+        assert_eq!(machines.named("lb1.020202020202"), None);
     }
 }

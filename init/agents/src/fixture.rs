@@ -115,9 +115,19 @@ fn api() -> Api {
     let IssuedCert { certificate, key } = generate("node-api");
     Api {
         ca: certificate.clone().try_into().unwrap(),
-        certificate: certificate.try_into().unwrap(),
-        key: key.try_into().unwrap(),
+        certificate: Some(certificate.try_into().unwrap()),
+        key: Some(key.try_into().unwrap()),
     }
+}
+
+/// The control plane of a cluster with the pool `web`, for two members.
+pub(crate) fn with_pool() -> MachineConfig {
+    let mut config = config(Part::ControlPlane);
+    config.cluster.workers = parse(json!(["10.77.0.0/25"]));
+    config.cluster.pools =
+        parse(json!([{ "name": "web", "subnets": ["10.77.0.0/25"], "max": 2, "remove-after": "30m" }]));
+    config.parts.control_plane.as_mut().unwrap().node_tokens.insert("web".parse().unwrap(), token("webaaa"));
+    config
 }
 
 fn sections(part: Part) -> PartConfigs {

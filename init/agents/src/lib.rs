@@ -20,6 +20,7 @@ pub mod kernel_settings;
 pub mod kubelet;
 pub mod logind;
 pub mod machine;
+pub mod member;
 pub mod network;
 pub(crate) mod node_client;
 pub mod pki;
@@ -62,6 +63,7 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
         "qemu-guest" => Some(|| Ok(guest::qemu()?)),
         "vmware-guest" => Some(|| Ok(guest::vmware()?)),
         "logind" => Some(|| Ok(logind::run()?)),
+        "member" => Some(|| Ok(member::run()?)),
         "network" => Some(|| Ok(network::run()?)),
         "pstore" => Some(|| {
             pstore::run();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use machine_config::machine::ParseError;
+use machine_config::machine::{Cluster, Header, Network, ParseError};
 use machine_config::node_label::Taint;
 use machine_config::{MachineConfig, PlainConfig};
 use node_api::limits::CONFIG_BYTES_MAX;
@@ -22,12 +22,29 @@ pub enum MachineError {
 }
 
 pub fn load() -> Result<MachineConfig, MachineError> {
+    let mut config = load_published()?;
+    add_leased_address(&config.header, &mut config.network, &mut config.cluster);
+    Ok(config)
+}
+
+/// Without the address of a pool's member.
+pub(crate) fn load_published() -> Result<MachineConfig, MachineError> {
     read(paths::MACHINE, MachineConfig::parse)
 }
 
 /// Reads the config without secrets.
 pub fn load_plain() -> Result<PlainConfig, MachineError> {
-    read(paths::MACHINE_REDACTED, PlainConfig::parse)
+    let mut config = read(paths::MACHINE_REDACTED, PlainConfig::parse)?;
+    add_leased_address(&config.header, &mut config.network, &mut config.cluster);
+    Ok(config)
+}
+
+/// A pool's member has an unspecified address until the network agent has a lease.
+pub(crate) fn add_leased_address(header: &Header, network: &mut Network, cluster: &mut Cluster) {
+    let leased = |_| files::read_text(Path::new(paths::MEMBER_ADDRESS), 64).ok()?.parse().ok();
+    let Some(address) = header.pool.as_ref().and_then(leased) else { return };
+    network.address = address;
+    cluster.machines.iter_mut().filter(|it| it.name == header.machine).for_each(|own| own.address = address);
 }
 
 fn read<T>(path: &'static str, parse: fn(&str) -> Result<T, ParseError>) -> Result<T, MachineError> {

@@ -9,6 +9,7 @@ pub mod role;
 #[cfg(feature = "schema")]
 pub mod schema;
 pub mod verb;
+pub mod volume;
 
 pub use role::Role;
 pub use verb::{Route, Verb};

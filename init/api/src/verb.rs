@@ -123,6 +123,7 @@ table! {
     Reboot: Post "/v1/reboot", Admin, Document, "Reboot the machine";
     Shutdown: Post "/v1/shutdown", Admin, Document, "Shut the machine down";
     ResetMachine: Post "/v1/reset", Admin, Document, "Reboot into the state before the first config";
+    Members: Get "/v1/members", Reader, Document, "List the members of pools. Only control planes of a cluster with pools have the list";
     Sbom: Get "/v1/sbom", Reader, Document, "Get the software bill of materials of the running system, as SPDX";
     AuditLog: Get "/v1/audit-log", Reader, Document, "Show each change with its operator and time";
     Probe: Post "/v1/inspect/probe", Operator, Document, "Check the network from the machine";

@@ -109,6 +109,9 @@ impl Api {
             Verb::ResetMachine => self.reset_machine(from_body(body)?, client).await,
             Verb::Reboot => self.shut_down(ShutdownKind::Reboot, body, client).await,
             Verb::Shutdown => self.shut_down(ShutdownKind::PowerOff, body, client).await,
+            Verb::Members => {
+                self.read_file(|host| std::fs::read(host.path(paths::MEMBERS))).await.map(Bytes::from)
+            }
             Verb::Sbom => self.read_file(|host| std::fs::read(host.path(paths::SBOM))).await.map(Bytes::from),
             Verb::AuditLog => {
                 let directory = self.audit_log.directory();

@@ -52,6 +52,14 @@ pub const CONFIG_SOCKET: &str = "/run/slipway/config/socket";
 pub const LEASE: &str = "/run/slipway/network/lease.toml";
 /// Certificates and the key of the node API.
 pub const API: &str = "/run/slipway/api";
+/// The members of pools, on control planes.
+pub const MEMBERS: &str = "/run/slipway/cluster/members.json";
+/// The key and certificate of a pool's member. They decide its name.
+pub const MEMBER_IDENTITY: &str = "/state/config/member.pem";
+/// The address that a member has leased. It stays until the next boot.
+pub const MEMBER_ADDRESS: &str = "/run/slipway/network/member-address";
+/// The certificate and key with which a member's kubelet requests its own.
+pub const MEMBER_PAIR: &str = "/run/slipway/member/bootstrap.pem";
 /// Exists if the cluster's controllers have been running.
 pub const CONTROLLERS_RUN: &str = "/run/slipway/cluster/controllers-run";
 /// Linked from /etc/machine-id.

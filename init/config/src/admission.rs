@@ -43,7 +43,7 @@ impl Binding {
         Self {
             cluster: header.cluster.clone(),
             cluster_id: header.cluster_id.clone(),
-            machine: header.machine.clone(),
+            machine: header.signed_for().clone(),
             serial: header.serial,
         }
     }

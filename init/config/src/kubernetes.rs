@@ -57,12 +57,6 @@ impl Kubernetes {
     pub fn is_default(&self) -> bool {
         is_default(self)
     }
-
-    /// Whether older machines may ignore the settings. A second network plugin or kube-proxy would break the network.
-    #[must_use]
-    pub fn is_safe_to_ignore(&self) -> bool {
-        is_default(&self.network_plugin) && is_default(&self.kube_proxy)
-    }
 }
 
 /// What connects pods.

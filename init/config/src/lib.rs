@@ -1,9 +1,10 @@
 //! The schema of the signed machine config and of service specs. No I/O; `trust` checks signatures.
 
 pub mod admission;
+mod disk;
 pub mod encryption;
 pub mod etcd_quota;
-pub mod first_release;
+mod families;
 pub mod kubernetes;
 pub mod link;
 pub mod log;
@@ -14,11 +15,13 @@ pub mod newer;
 pub mod node_label;
 pub mod oidc;
 pub mod pem;
+pub mod pool;
 pub mod programs;
 pub mod proxy;
 pub mod redact;
 pub mod registry;
 pub mod reserved;
+pub mod schema;
 pub mod service;
 pub mod snapshot_store;
 pub mod span;

@@ -4,14 +4,13 @@
 //! checked by `slipway cluster new`. A config has only the secrets that the machine's parts need.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
 
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub use crate::disk::{DiskSelector, DiskSize};
 use crate::encryption::EncryptionKeys;
 use crate::etcd_quota::EtcdQuota;
 use crate::kubernetes::Kubernetes;
@@ -20,16 +19,17 @@ pub use crate::log::{Log, SyslogServer};
 use crate::name::{ClusterId, ClusterName, MachineName, Part, RoleName};
 use crate::node_label::Taint;
 use crate::pem::{Authority, Certificate, PrivateKey, PublicKey, Secret};
+use crate::pool::Pool;
 use crate::programs::Programs;
 use crate::proxy::Proxy;
 use crate::registry::Registries;
 use crate::snapshot_store::SnapshotStore;
 use crate::span::Span;
 use crate::system::System;
-use crate::{is_default, mac};
+use crate::{families, is_default, mac};
 
 /// The newest schema that this crate reads.
-pub const SCHEMA: u32 = 4;
+pub const SCHEMA: u32 = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
@@ -96,6 +96,9 @@ pub struct Header {
     pub cluster: ClusterName,
     pub cluster_id: ClusterId,
     pub machine: MachineName,
+    /// In the signed config of a pool, `machine` is this name, too. Each member replaces it by its own.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub pool: Option<MachineName>,
     pub role: RoleName,
     /// MAC address of the NIC to use, `aa:bb:cc:dd:ee:ff` in lower case. Machines without it refuse the config.
     /// Default: the first Ethernet NIC of any machine with the right role.
@@ -113,6 +116,8 @@ pub struct Header {
 pub struct Network {
     pub addressing: Addressing,
     /// The address by which other machines know this one. A DHCP server must assign the same one.
+    /// Unspecified for pools.
+    #[serde(deserialize_with = "families::ipv4")]
     pub address: Ipv4Addr,
     /// DNS servers. Default: those of the DHCP lease.
     #[serde(default)]
@@ -137,25 +142,34 @@ pub enum Addressing {
     Dhcp {},
     Static {
         /// Address and prefix length, such as `10.0.0.5/24`.
+        #[serde(deserialize_with = "families::ipv4")]
         subnet: Ipv4Net,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         gateway: Option<Ipv4Addr>,
     },
 }
 
-/// The section that is the same in all configs of a cluster.
+/// The cluster, as far as a machine has to know it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Cluster {
     pub endpoint: Endpoint,
+    #[serde(deserialize_with = "families::ipv4")]
     pub pod_subnet: Ipv4Net,
+    #[serde(deserialize_with = "families::ipv4")]
     pub service_subnet: Ipv4Net,
     /// The DNS zone of the cluster, such as `cluster.local`.
     pub domain: String,
     #[serde(default, skip_serializing_if = "Kubernetes::is_default")]
     pub kubernetes: Kubernetes,
-    /// All machines, including this one.
+    /// This machine and all servers. Only control planes also know the machines in `workers`.
     pub machines: Vec<Machine>,
+    /// Subnets in which each address may be a worker's, including those of pools.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub workers: Vec<Ipv4Net>,
+    /// Control planes know all pools, and members their own.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub pools: Vec<Pool>,
 }
 
 /// The address by which clients reach the Kubernetes API.
@@ -177,9 +191,11 @@ pub struct Endpoint {
 pub struct Api {
     /// Issuer of the client certificates that the machine accepts.
     pub ca: Certificate,
-    /// The machine's server certificate.
-    pub certificate: Certificate,
-    pub key: PrivateKey,
+    /// The machine's server certificate. Members of pools make their own.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub certificate: Option<Certificate>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub key: Option<PrivateKey>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,6 +203,7 @@ pub struct Api {
 pub struct Machine {
     pub name: MachineName,
     pub parts: BTreeSet<Part>,
+    #[serde(deserialize_with = "families::ipv4")]
     pub address: Ipv4Addr,
     /// Labels of its Node, including the zone.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -196,103 +213,6 @@ pub struct Machine {
     pub taints: BTreeSet<Taint>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub extra: Vec<ExtraAddress>,
-}
-
-/// Selects a disk, for example `{ serial = "S4EWNX0M" }`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum DiskSelector {
-    /// The device node. Its name may change when disks are added, except in `/dev/disk/by-id`.
-    #[cfg_attr(feature = "schema", schemars(example = &"/dev/sda"))]
-    Path(PathBuf),
-    /// The serial number or World Wide Name, as `lsblk --nodeps --output NAME,SERIAL,WWN` prints them.
-    #[cfg_attr(feature = "schema", schemars(example = &"S4EWNX0M"))]
-    Serial(String),
-    /// `*` stands for any text.
-    #[cfg_attr(feature = "schema", schemars(example = &"Samsung SSD 980*"))]
-    Model(String),
-    /// As on the label, or as `lsblk` prints it.
-    #[cfg_attr(feature = "schema", schemars(example = &"480 GB"))]
-    Size(DiskSize),
-}
-
-impl DiskSelector {
-    /// Whether the selector names a disk, and not a place or a kind: another disk never matches, whatever is replaced or
-    /// found first.
-    pub fn is_unique(&self) -> bool {
-        match self {
-            Self::Serial(_) => true,
-            Self::Path(path) => path.starts_with("/dev/disk/by-id"),
-            Self::Model(_) | Self::Size(_) => false,
-        }
-    }
-}
-
-impl fmt::Display for DiskSelector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Path(path) => write!(f, "path {}", path.display()),
-            Self::Serial(serial) => write!(f, "serial {serial}"),
-            Self::Model(model) => write!(f, "model {model}"),
-            Self::Size(size) => write!(f, "size {}", size.text),
-        }
-    }
-}
-
-/// The size of a disk as its vendor gives it, such as `480 GB`, or as `lsblk` prints it, such as `447.1G`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(try_from = "String", into = "String")]
-pub struct DiskSize {
-    text: String,
-    bytes: u64,
-    /// Half of the last digit after a decimal point.
-    rounding: u64,
-    /// The size of a virtual disk whose description says GB for GiB.
-    binary: u64,
-}
-
-impl DiskSize {
-    /// Disks have up to 1 % more or less than their label says.
-    pub fn matches(&self, bytes: u64) -> bool {
-        self.bytes.abs_diff(bytes) <= self.rounding.max(self.bytes / 100) || bytes == self.binary
-    }
-}
-
-impl TryFrom<String> for DiskSize {
-    type Error = String;
-    fn try_from(text: String) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a size such as \"480 GB\" or \"1.92 TB\"");
-        let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
-        let (digits, unit) = text.split_at(end);
-        let (unit, binary): (u64, u64) = match unit.trim() {
-            "MB" => (1_000_000, 1 << 20),
-            "GB" => (1_000_000_000, 1 << 30),
-            "TB" => (1_000_000_000_000, 1 << 40),
-            "MiB" | "M" => (1 << 20, 1 << 20),
-            "GiB" | "G" => (1 << 30, 1 << 30),
-            "TiB" | "T" => (1 << 40, 1 << 40),
-            _ => return Err(wrong()),
-        };
-        let number = digits.parse::<f64>().map_err(|_| wrong())?;
-        let size = |unit: u64| (number * unit as f64) as u64;
-        let decimals = digits.split_once('.').map_or(0, |(_, decimals)| decimals.len());
-        let rounding =
-            if decimals == 0 { 0 } else { (unit as f64 * 0.5 / 10_f64.powi(decimals as i32)) as u64 };
-        if size(unit) == 0 {
-            return Err(wrong());
-        }
-        // Older machines do not know the units of `lsblk`.
-        let suffix = if text.ends_with(['M', 'G', 'T']) { "iB" } else { "" };
-        Ok(Self { bytes: size(unit), binary: size(binary), rounding, text: format!("{text}{suffix}") })
-    }
-}
-
-impl From<DiskSize> for String {
-    fn from(size: DiskSize) -> Self {
-        size.text
-    }
 }
 
 /// The settings of each part that the machine has.
@@ -368,7 +288,7 @@ pub struct ControlPlaneConfig {
     pub encryption_key: EncryptionKeys,
     /// The token of this machine's own kubelet.
     pub bootstrap_token: BootstrapToken,
-    /// The tokens of all nodes, including this one. Each token admits only its machine.
+    /// The tokens of all nodes and pools. Each token admits only its machine, or members of its pool.
     pub node_tokens: BTreeMap<MachineName, BootstrapToken>,
     /// The add-ons that are on, with their settings.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -410,21 +330,24 @@ pub struct BootstrapToken {
     pub secret: Secret,
 }
 
-impl MachineConfig {
-    /// The lowest schema that is safe: machines that know only lower ones would ignore necessary settings.
-    #[must_use]
-    pub fn oldest_schema(&self) -> u32 {
-        let is_node = self.parts.kubernetes_ca().is_some();
-        if is_node && !is_default(&self.cluster.kubernetes.vxlan_port) {
-            return 4;
-        }
-        let has_extra = self.cluster.machines.iter().any(|machine| !machine.extra.is_empty());
-        if has_extra || !self.network.is_plain() || !self.network.routes.is_empty() {
-            return 3;
-        }
-        if is_node && !self.cluster.kubernetes.is_safe_to_ignore() { 2 } else { 1 }
+impl Header {
+    /// The name of the machine or pool that the config was signed for.
+    pub fn signed_for(&self) -> &MachineName {
+        self.pool.as_ref().unwrap_or(&self.machine)
     }
+}
 
+impl Api {
+    /// The certificate and its key in PEM. Empty in the signed config of a pool.
+    pub fn pair(&self) -> (&str, &str) {
+        (
+            self.certificate.as_ref().map_or("", Certificate::as_pem),
+            self.key.as_ref().map_or("", PrivateKey::as_pem),
+        )
+    }
+}
+
+impl MachineConfig {
     /// Whether `other` has the same settings, except for the labels and taints of Nodes.
     #[must_use]
     pub fn differs_only_in_labels(&self, other: &Self) -> bool {
@@ -433,6 +356,10 @@ impl MachineConfig {
             for machine in &mut config.cluster.machines {
                 machine.labels.clear();
                 machine.taints.clear();
+            }
+            for pool in &mut config.cluster.pools {
+                pool.labels.clear();
+                pool.taints.clear();
             }
             config
         };
@@ -505,6 +432,14 @@ impl Machine {
         address.unwrap_or(self.address)
     }
 
+    pub fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+        let extra = self.extra.iter().filter_map(|extra| match extra.address {
+            IpAddr::V4(address) => Some(address),
+            IpAddr::V6(_) => None,
+        });
+        [self.address].into_iter().chain(extra)
+    }
+
     /// Whether the machine runs a kubelet.
     pub fn is_node(&self) -> bool {
         self.parts.iter().any(|part| part.is_node())
@@ -516,15 +451,39 @@ impl Cluster {
     #[must_use]
     pub fn has_fast_failover(&self) -> bool {
         self.kubernetes.fast_failover.0
-            && self.machines.iter().filter(|machine| machine.is_node()).count() > 1
+            && (!self.workers.is_empty()
+                || self.machines.iter().filter(|machine| machine.is_node()).count() > 1)
     }
 
     pub fn machine(&self, name: &MachineName) -> Option<&Machine> {
         self.machines.iter().find(|machine| machine.name == *name)
     }
 
+    /// The pool in which a member would have this name.
+    pub fn pool_of(&self, name: &str) -> Option<&Pool> {
+        self.pools.iter().find(|pool| pool.has_name(name))
+    }
+
+    /// A listed machine, or a member of a pool without its address.
+    pub fn machine_or_member(&self, name: &MachineName) -> Option<Machine> {
+        let member = || Some(self.pool_of(name.as_str())?.member(name.clone(), Ipv4Addr::UNSPECIFIED));
+        self.machine(name).cloned().or_else(member)
+    }
+
+    pub fn is_for_workers(&self, address: Ipv4Addr) -> bool {
+        self.workers.iter().any(|subnet| subnet.contains(&address))
+    }
+
     pub fn with_part(&self, part: Part) -> impl Iterator<Item = &Machine> {
         self.machines.iter().filter(move |machine| machine.parts.contains(&part))
+    }
+
+    /// Whether the API is behind a load balancer of somebody else, as far as the config shows.
+    pub fn has_foreign_endpoint(&self) -> bool {
+        let is_endpoint = |machine: &Machine| {
+            machine.parts.contains(&Part::Lb) || machine.address.to_string() == self.endpoint.host
+        };
+        self.endpoint.virtual_address.is_none() && !self.machines.iter().any(is_endpoint)
     }
 
     /// The part of the machines that share the VIP.
@@ -584,32 +543,6 @@ mod tests {
         assert!(log("forward = \"tls://logs.example:6514\"").is_err());
         assert!(log(&format!("forward = \"tcp://logs.example:601\"\n{ca}")).is_err());
         assert!(log(&format!("forward = \"tls://logs.example:6514\"\n{ca}")).is_ok());
-    }
-
-    #[test]
-    fn a_disk_is_selected_by_the_size_on_its_label() {
-        #[derive(Deserialize)]
-        struct Entry {
-            disk: DiskSelector,
-        }
-        let parse = |size: &str| toml::from_str::<Entry>(&format!("disk = {{ size = {size:?} }}"));
-        let DiskSelector::Size(size) = parse("480 GB").unwrap().disk else { panic!() };
-        assert!(size.matches(480_103_981_056) && !size.matches(500_107_862_016));
-        let DiskSelector::Size(size) = parse("1.92TB").unwrap().disk else { panic!() };
-        assert!(size.matches(1_920_383_410_176));
-        let DiskSelector::Size(size) = parse("10 GiB").unwrap().disk else { panic!() };
-        assert!(size.matches(10 << 30));
-        let DiskSelector::Size(size) = parse("8 GB").unwrap().disk else { panic!() };
-        assert!(size.matches(8 << 30) && size.matches(8_000_000_000) && !size.matches((8 << 30) + 512));
-        // What `lsblk` prints for disks of 500 GB and 2 TB.
-        let DiskSelector::Size(size) = parse("465.8G").unwrap().disk else { panic!() };
-        assert!(size.matches(500_107_862_016) && !size.matches(480_103_981_056));
-        let DiskSelector::Size(size) = parse("1.8T").unwrap().disk else { panic!() };
-        assert!(size.matches(2_000_398_934_016));
-        assert_eq!(String::from(size), "1.8TiB");
-        for wrong in ["480", "GB", "0 GB", "1.2.3 GB", "480 GX", "-1 GB", ""] {
-            assert!(parse(wrong).is_err(), "{wrong:?}");
-        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::path::Path;
 use machine_config::service::{ServiceSpec, Table, layout};
 
 /// Services without a start timeout, and what they may wait for.
-const WITHOUT_TIMEOUT: [(&str, &str); 14] = [
+const WITHOUT_TIMEOUT: [(&str, &str); 15] = [
     ("clock", "a time server"),
     ("cluster", "the API server"),
     ("config", "a config disk"),
@@ -18,6 +18,7 @@ const WITHOUT_TIMEOUT: [(&str, &str); 14] = [
     ("image-seed", "a slow disk"),
     ("install", "a slow disk"),
     ("kube-apiserver", "etcd"),
+    ("member", "an operator, or room in its pool"),
     ("storage", "a disk, or its repair"),
     ("wait-api", "the API server"),
     ("wait-etcd", "etcd"),

@@ -69,7 +69,7 @@ struct Status {
 }
 
 impl Machine {
-    /// Prepares a machine without starting it.
+    /// The driver must prepare the machine before its first start.
     pub(crate) fn new(
         spec: MachineSpec,
         place: Place,
@@ -77,7 +77,6 @@ impl Machine {
         reaper: Rc<Reaper>,
         restart_line: Option<String>,
     ) -> Result<Self> {
-        driver.prepare(&spec, &place)?;
         let (spec, place) = (Rc::new(spec), Rc::new(place));
         let log = Rc::new(RefCell::new(ConsoleLog::open(&place.console())?));
         let power = Power::new(driver.abilities());

@@ -88,6 +88,7 @@ async fn answer(request: Request, lab: &Lab) -> Reply {
             });
             Reply::Done
         }
+        Request::ReplaceDisks { machine } => reply(lab.replace_disks(&machine)),
         Request::Fault { machine, fault } => reply(faults::add(lab, &machine, fault).await),
         Request::Partition { groups } => reply(faults::partition(lab, groups)),
         Request::Clear { machine } => reply(faults::clear(lab, machine.as_deref()).await),

@@ -21,7 +21,7 @@ use tokio::task::LocalSet;
 
 use crate::error::{Doing, Error, Result, on};
 use crate::labs::{LabDir, Running};
-use crate::machine::{self, BootLoader, Driver, Event, Machine, Place, Qemu, Reaper, Uml};
+use crate::machine::{self, BootLoader, Driver, Event, Machine, MachineSpec, Place, Qemu, Reaper, Uml};
 use crate::protocol::{ForwardStatus, READY};
 use crate::spec::{DriverSpec, LabSpec};
 use crate::{Gateway, Host, HostService, Network, Switch};
@@ -56,6 +56,8 @@ pub(crate) struct Lab {
     gateway: Gateway,
     switch: Switch,
     machines: Vec<Machine>,
+    driver: Rc<dyn Driver>,
+    spares: Vec<(MachineSpec, Place)>,
     partition: RefCell<Vec<Vec<String>>>,
     started: Instant,
     attached: Cell<bool>,
@@ -63,6 +65,18 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
+    fn replace_disks(&self, name: &str) -> Result<(), String> {
+        let is_off = self.machine(name)?.is_off();
+        let spare = self.spares.iter().find(|(spec, _)| is_off && spec.name == name);
+        let (spec, place) = spare.ok_or_else(|| format!("{name} is no spare machine that is off"))?;
+        let paths =
+            spec.disks.iter().filter(|disk| disk.create.is_some()).map(|disk| place.kept.join(&disk.path));
+        let removed = paths
+            .filter(|path| path.exists())
+            .try_for_each(|path| fs::remove_file(&path).doing(on("removing", &path)));
+        removed.and_then(|()| self.driver.prepare(spec, place)).map_err(|error| error.to_string())
+    }
+
     fn machine(&self, name: &str) -> Result<&Machine, String> {
         let found = self.machines.iter().find(|machine| machine.name() == name);
         found.ok_or_else(|| format!("lab {} has no machine named {name}", self.spec.name))
@@ -84,7 +98,7 @@ async fn live(
     let parent = tokio::task::spawn_local(parent::watch(Rc::clone(&lab)));
     let (mut term, mut int) = (listen_for(SignalKind::terminate())?, listen_for(SignalKind::interrupt())?);
 
-    for machine in &lab.machines {
+    for machine in lab.machines.iter().take(lab.spec.machines.len()) {
         machine.send(Event::Start);
     }
     announce();
@@ -123,7 +137,7 @@ async fn build(
         }
     };
     let mut network: Network = spec.network.clone();
-    network.hosts.extend(spec.machines.iter().map(|machine| Host {
+    network.hosts.extend(spec.with_spares().map(|machine| Host {
         name: machine.name.clone(),
         mac: machine.mac,
         address: machine.address,
@@ -146,11 +160,16 @@ async fn build(
         });
     }
 
-    let needed = spec.machines.iter().map(|machine| u64::from(machine.memory_mib) << 20).sum();
+    // Few labs use all their spares.
+    let needed = spec
+        .with_spares()
+        .take(spec.machines.len() + 4)
+        .map(|machine| u64::from(machine.memory_mib) << 20)
+        .sum();
     let memory = machine::memory_directory(needed, &dir.memory_fallback()?);
     let reaper = Rc::new(Reaper::start()?);
-    let mut machines = Vec::new();
-    for machine in &spec.machines {
+    let (mut machines, mut spares) = (Vec::new(), Vec::new());
+    for machine in spec.with_spares() {
         let place = Place {
             kept: dir.machine(&machine.name),
             run: run.path.join(&machine.name),
@@ -158,6 +177,12 @@ async fn build(
         };
         if machine::longest_socket(&place) > SOCKET_LIMIT {
             return Err(Error::Other(format!("{} is too long for sockets", place.run.display())));
+        }
+        if spec.machines.contains(machine) {
+            driver.prepare(machine, &place)?;
+        } else {
+            fs::create_dir_all(&place.run).doing(on("creating", &place.run))?;
+            spares.push((machine.clone(), place.clone()));
         }
         let made = Machine::new(
             machine.clone(),
@@ -177,6 +202,8 @@ async fn build(
         gateway,
         switch,
         machines,
+        driver,
+        spares,
         partition: RefCell::default(),
         started: Instant::now(),
         attached: Cell::new(true),

@@ -168,12 +168,12 @@ fn new(args: New, context: &Context) -> Result<()> {
         println!("{}", json!({ "directory": directory, "machines": configs }));
         return Ok(());
     }
-    for (machine, path) in plan.machines.iter().zip(&configs) {
+    for (machine, path) in plan.recipients().zip(&configs) {
         println!(
             "{:<16} {:<14} {:<15} {}",
             machine.name.as_str(),
             machine.role.as_str(),
-            machine.address,
+            plan.place_of(&machine),
             path.display()
         );
     }
@@ -186,11 +186,11 @@ fn new(args: New, context: &Context) -> Result<()> {
 
 /// Prints what a description means, without its secrets.
 fn print_plan(plan: &Plan, context: &Context) -> Result<()> {
-    let machine = |machine: &PlannedMachine| {
+    let machine = |machine: PlannedMachine| {
         let disk = machine.disk.as_ref().map_or_else(String::new, |disk| format!("disk with {disk}"));
-        [machine.name.to_string(), machine.role.to_string(), machine.address.to_string(), disk]
+        [machine.name.to_string(), machine.role.to_string(), plan.place_of(&machine), disk]
     };
-    let machines = plan.machines.iter().map(machine);
+    let machines = plan.recipients().map(machine);
     if context.json {
         let machines: Vec<_> = machines
             .map(|[name, role, address, disk]| {

@@ -83,6 +83,16 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
+/// Shuts machines down at the same time.
+pub(super) fn stop_all(client: &mut Client, machines: &[&str]) -> Result<()> {
+    machines.iter().try_for_each(|name| client.order(name, MachineOrder::Stop, Some(SHUTDOWN_TIMEOUT)))?;
+    for name in machines {
+        let before = status(client, name)?;
+        wait_for(client, MachineOrder::Stop, &before)?;
+    }
+    Ok(())
+}
+
 fn status(client: &mut Client, machine: &str) -> Result<MachineStatus> {
     let found = client.status()?.machines.into_iter().find(|known| known.name == machine);
     found.with_context(|| format!("the lab does not run {machine}"))

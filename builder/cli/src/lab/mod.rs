@@ -16,6 +16,7 @@ mod list;
 mod load;
 mod machine;
 mod network_boot;
+mod pool;
 mod qemu;
 mod record;
 mod refresh;
@@ -75,6 +76,8 @@ enum Verb {
     Qemu(qemu::Args),
     /// Switch single machines on and off
     Machine(machine::Args),
+    /// Add or remove members of a pool, as an autoscaling group would
+    Pool(pool::Args),
     /// Inject faults: links, partitions, hanging machines, disks, clocks
     Fault(fault::Args),
     /// Forward a port of this host to an address in the lab, such as that of a LoadBalancer Service, and print the port
@@ -104,6 +107,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         Verb::Load(args) => load::run(&args, context),
         Verb::Qemu(args) => qemu::run(&args, context),
         Verb::Machine(args) => machine::run(args, context),
+        Verb::Pool(args) => pool::run(&args, context),
         Verb::Fault(args) => fault::run(args),
         Verb::Forward(args) => forward::run(&args),
         Verb::Timeline(args) => timeline::run(&args, context),

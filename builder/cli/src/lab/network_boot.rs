@@ -49,6 +49,7 @@ pub(super) fn start(dir: &LabDir) -> Result<Vec<HostService>> {
         .arg("--images")
         .arg(&record.images)
         .args(spec.machines.iter().map(|machine| format!("--mac={}={}", machine.name, machine.mac)))
+        .args(spec.spares.first().map(|spare| format!("--pool={}", super::pool::pool_of(spare))))
         // Ctrl-C on the terminal must not end it.
         .process_group(0)
         .stdin(Stdio::piped())
@@ -68,7 +69,7 @@ pub(super) fn start(dir: &LabDir) -> Result<Vec<HostService>> {
         }
     };
     let dir = dir.clone();
-    std::thread::spawn(move || approve(&dir, events, stdin));
+    std::thread::spawn(move || approve(&dir, &spec.spares, events, stdin));
     Ok(services)
 }
 
@@ -82,7 +83,12 @@ fn services(event: &Value) -> Result<Vec<HostService>> {
 }
 
 /// Approves codes until the server ends. The supervisor's log gets all events.
-fn approve(dir: &LabDir, events: Lines<BufReader<ChildStdout>>, mut stdin: ChildStdin) {
+fn approve(
+    dir: &LabDir,
+    spares: &[MachineSpec],
+    events: Lines<BufReader<ChildStdout>>,
+    mut stdin: ChildStdin,
+) {
     let (sender, lines) = channel();
     std::thread::spawn(move || {
         for line in events.map_while(Result::ok) {
@@ -96,7 +102,10 @@ fn approve(dir: &LabDir, events: Lines<BufReader<ChildStdout>>, mut stdin: Child
     while let Some(line) = next(&lines) {
         waiting.extend(line.as_deref().and_then(code));
         waiting.retain(|(machine, code)| {
-            let console = std::fs::read(dir.console(machine)).unwrap_or_default();
+            // The server calls a member by its MAC address.
+            let spare = spares.iter().find(|it| machine.ends_with(&format!(".{}", it.mac).replace(':', "")));
+            let console =
+                std::fs::read(dir.console(spare.map_or(machine, |it| &it.name))).unwrap_or_default();
             let is_shown = console.windows(code.len()).any(|part| part == code.as_bytes());
             // If the server has ended, so does this loop.
             !is_shown || writeln!(stdin, "approve {code}").is_err()

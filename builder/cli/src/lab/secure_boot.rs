@@ -16,7 +16,7 @@ const OWNER: &str = "2f1b7a3e-6a0c-4f0e-8a51-0d6f3c9be2a4";
 /// Enrols the key in the firmware of all machines with Secure Boot.
 pub fn enrol(spec: &LabSpec, dir: &LabDir, context: &Context) -> Result<()> {
     let mut enrolled = None;
-    for machine in &spec.machines {
+    for machine in spec.with_spares() {
         let Boot::Firmware { firmware: Firmware::Uefi { variables, secure_boot: true, .. }, .. } =
             &machine.boot
         else {

@@ -14,7 +14,7 @@ use machine_config::{Part, RoleName, time_server};
 
 use super::artifacts::Artifacts;
 use super::hardware::{self, HardwareArgs};
-use super::{cables, cpus};
+use super::{cables, cpus, pool};
 
 /// The image with the signed config.
 pub const CONFIG_DISK: &str = "config.img";
@@ -59,20 +59,23 @@ pub fn describe(
             options.only.is_empty() || options.only.iter().any(|name| name == machine.name.as_str())
         })
         .collect();
-    // QEMU has several threads, which the host's scheduler places better.
-    let cpus = match options.driver {
-        DriverSpec::Uml {} => {
-            let parts: Vec<_> = chosen.iter().map(|(_, machine)| &machine.parts).collect();
-            cpus::spread(&parts, &cpus::available())
-        }
-        DriverSpec::Qemu { .. } => vec![None; chosen.len()],
-    };
     let vcpus = (cpus::available().len() / chosen.len().max(1)).max(1);
     let api = api(plan);
     let network = network(plan, api);
+    let reserved: Vec<Ipv4Addr> = api.map(|api| *api.ip()).into_iter().chain([network.gateway]).collect();
+    let spares = if options.only.is_empty() { pool::spares(plan, &reserved)? } else { Vec::new() };
+    let all: Vec<_> = chosen.iter().copied().chain((plan.machines.len()..).zip(&spares)).collect();
+    // QEMU has several threads, which the host's scheduler places better.
+    let cpus = match options.driver {
+        DriverSpec::Uml {} => {
+            let parts: Vec<_> = all.iter().map(|(_, machine)| &machine.parts).collect();
+            cpus::spread(&parts, &cpus::available())
+        }
+        DriverSpec::Qemu { .. } => vec![None; all.len()],
+    };
     let mirror = format!("http://{}:{}", network.gateway, registry::PORT);
     let mut machines = Vec::new();
-    for ((index, machine), cpu) in chosen.iter().zip(cpus) {
+    for ((index, machine), cpu) in all.iter().zip(cpus) {
         let start = options.hardware.start(
             &options.driver,
             &machine.role,
@@ -112,6 +115,7 @@ pub fn describe(
         name: options.name,
         driver: options.driver,
         network,
+        spares: machines.split_off(chosen.len()),
         machines,
         forwards: api
             .map(|target| ForwardSpec { name: API.to_owned(), target })

@@ -267,7 +267,8 @@ fn prepare(args: &Args, plan: &Plan, images: &Path, labs: &Labs, context: &Conte
         tracing::warn!("{warning}");
     }
     let builds = args.images.is_none() && images.ends_with(OUT) && !args.hardware.needs_media();
-    let roles = machines().map(|machine| machine.role.to_string()).collect();
+    let roles =
+        plan.recipients().filter(|it| is_booted(it.name.as_str())).map(|it| it.role.to_string()).collect();
     let refresh = builds.then(|| Refresh::plan(images, roles, labs, context)).transpose()?;
     // QEMU can be the first download.
     if let Some(refresh) = refresh.as_ref().filter(|_| !driver::is_surely_uml(kind)) {
@@ -365,6 +366,9 @@ fn print_result(
             println!("      slipway build --component kubectl --out {}", record.images.display());
         }
         println!("      slipway lab kubectl {name} -- get nodes");
+    }
+    if let Some(spare) = dir.read_spec()?.spares.first() {
+        println!("      slipway lab pool {name}/{} 2", super::pool::pool_of(spare));
     }
     println!("      slipway lab down {name}");
     Ok(())

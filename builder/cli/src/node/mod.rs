@@ -21,6 +21,7 @@ mod logs;
 mod mounts;
 mod network;
 mod out_of_service;
+mod pool;
 mod power;
 pub(super) mod preview;
 mod print;
@@ -125,6 +126,8 @@ pub enum Verb {
     Shutdown(power::ShutdownArgs),
     /// Declare a machine as switched off, so that all its pods run elsewhere, also those of StatefulSets.
     OutOfService(out_of_service::Args),
+    /// List, approve and remove the members of pools.
+    Pool(pool::Args),
     /// Return a machine to the state before its first config.
     Reset(reset::Args),
     /// Upgrade machines. A machine that is not healthy afterwards rolls back by itself.
@@ -162,6 +165,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<()> {
         Verb::Reboot(args) => power::run_reboot(&args, context),
         Verb::Shutdown(args) => power::run_shutdown(&args, context),
         Verb::OutOfService(args) => out_of_service::run(&args, context),
+        Verb::Pool(args) => pool::run(&args, context),
         Verb::Reset(args) => reset::run(&args, context),
         Verb::Upgrade(args) => upgrade::run(&args, context),
         Verb::Rollback(args) => rollback::run(&args, context),

@@ -103,6 +103,7 @@ mod tests {
                 .with_root_certificates(rustls::RootCertStore::empty())
                 .with_no_client_auth();
         let mut cluster = Target {
+            pools: None,
             cluster: "demo".to_owned(),
             machines: vec![machine("e1", "etcd"), machine("cp1", "control-plane"), machine("w1", "worker")],
             tls: Arc::new(tls),

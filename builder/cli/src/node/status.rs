@@ -1,18 +1,16 @@
 //! `slipway status`: a line per machine.
 
-use std::path::Path;
-
 use anyhow::Result;
 use fleet::cluster::directory::read_serial;
 use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::{Alarm, Stage, Status, TrialPhase};
 
-use super::conditions;
 use super::show::{self, bytes, duration};
 use super::style::Severity;
 use super::table::Cell;
 use super::target_args::TargetArgs;
+use super::{conditions, pool};
 use crate::Context;
 
 #[derive(Debug, clap::Args)]
@@ -28,23 +26,26 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let request = ApiRequest::new(Verb::Status);
     let add_conditions = conditions::request(&args.target)?;
     let directory = args.target.directory()?;
+    let target = args.target.load()?;
+    target.pools.iter().for_each(|pools| pool::warn(pools, &directory));
+    let own_serial = |status: &Status| read_serial(&directory, &target.signed_for(&status.machine)?);
     if context.json {
-        return show::json(&args.target, &args.target.load()?, &request, |status: &mut Status| {
+        return show::json(&args.target, &target, &request, |status: &mut Status| {
             add_conditions(status);
-            if own_serial(status, &directory).is_some_and(|own| Some(own) < status.config_serial) {
+            if own_serial(status).is_some_and(|own| Some(own) < status.config_serial) {
                 status.alarms.push(Alarm { service: "config".to_owned(), text: BEHIND.to_owned() });
             }
         });
     }
-    show::table::<Status>(&args.target, context, &request, &HEAD, |status| {
+    show::table_of::<Status>(&target, &args.target, context, &request, &HEAD, |status| {
         let mut status = status.clone();
         add_conditions(&mut status);
-        vec![row(&status, &directory)]
+        vec![row(&status, own_serial(&status))]
     })
 }
 
 /// A machine's row, without its name.
-fn row(status: &Status, directory: &Path) -> Vec<Cell> {
+fn row(status: &Status, own_serial: Option<u64>) -> Vec<Cell> {
     let services = format!("{} of {}", status.services_good, status.services_wanted);
     let all_good = status.services_good == status.services_wanted;
     let used = status.memory.total_bytes.saturating_sub(status.memory.available_bytes);
@@ -60,15 +61,15 @@ fn row(status: &Status, directory: &Path) -> Vec<Cell> {
         Cell::new(services, if all_good { Severity::Good } else { Severity::Busy }),
         format!("{} of {}", bytes(used), bytes(status.memory.total_bytes)).into(),
         format!("{:.2}", status.load[0]).into(),
-        config(status, directory),
+        config(status, own_serial),
         problem,
     ]
 }
 
 /// The serial of the running config, and how the cluster's directory differs. Some users have only credentials in it.
-fn config(status: &Status, directory: &Path) -> Cell {
+fn config(status: &Status, own_serial: Option<u64>) -> Cell {
     let Some(running) = status.config_serial else { return "".into() };
-    match own_serial(status, directory) {
+    match own_serial {
         _ if status.config_trial.as_ref().is_some_and(|trial| trial.phase == TrialPhase::Trial) => {
             Cell::new(format!("serial {running}, on trial"), Severity::Busy)
         }
@@ -78,10 +79,6 @@ fn config(status: &Status, directory: &Path) -> Cell {
         }
         _ => format!("serial {running}").into(),
     }
-}
-
-fn own_serial(status: &Status, directory: &Path) -> Option<u64> {
-    read_serial(directory, &status.machine.parse().ok()?)
 }
 
 pub(super) fn stage(stage: Stage) -> Cell {

@@ -66,6 +66,13 @@ pub struct OneArgs {
     /// Name of the machine, with its lab if several run
     #[arg(value_name = "[LAB/]MACHINE")]
     machine: MachineName,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// The options of verbs without `--node`.
+#[derive(Debug, clap::Args)]
+pub struct ClusterArgs {
     /// Cluster directory. Default: the cluster of the only running lab
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER", help_heading = "Machines")]
     cluster: Option<PathBuf>,
@@ -79,13 +86,14 @@ pub struct OneArgs {
 
 impl OneArgs {
     pub(super) fn target(&self) -> TargetArgs {
-        let Self { machine, cluster, identity, timeout } = self;
-        TargetArgs {
-            cluster: cluster.clone(),
-            node: vec![machine.clone()],
-            identity: identity.clone(),
-            timeout: *timeout,
-        }
+        self.cluster.select(vec![self.machine.clone()])
+    }
+}
+
+impl ClusterArgs {
+    pub(super) fn select(&self, node: Vec<MachineName>) -> TargetArgs {
+        let Self { cluster, identity, timeout } = self;
+        TargetArgs { cluster: cluster.clone(), node, identity: identity.clone(), timeout: *timeout }
     }
 }
 

@@ -34,6 +34,9 @@ pub struct Args {
     /// Also assign the machines' addresses. Default: leave that to the network's DHCP server
     #[arg(long)]
     dhcp: bool,
+    /// Boot all machines that the description does not list as members of this pool. Each still needs your approval
+    #[arg(long, value_name = "NAME", conflicts_with = "dhcp")]
+    pool: Option<String>,
     /// Address of this host for machines. Default: the one in the cluster's network
     #[arg(long, value_name = "ADDRESS")]
     address: Option<Ipv4Addr>,
@@ -94,11 +97,16 @@ fn settings(args: &Args, plan: &Plan) -> Result<Settings> {
         }
     };
     let given = |name: &str| args.mac.iter().find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-    let machines = plan.machines.iter().map(|machine| Machine {
+    let pool = args
+        .pool
+        .as_ref()
+        .map(|name| plan.pool(name).with_context(|| format!("cluster.toml has no [[pool]] named {name}")));
+    let template = pool.transpose()?.map(|pool| pool.template());
+    let machines = plan.machines.iter().chain(&template).map(|machine| Machine {
         link: plan.network.of(machine).link,
         name: machine.name.to_string(),
         role: machine.role.to_string(),
-        address: machine.address,
+        address: if Some(machine) == template.as_ref() { Ipv4Addr::UNSPECIFIED } else { machine.address },
         mac: machine.mac.or_else(|| given(machine.name.as_str())?.parse().ok()),
         uuid: machine.uuid,
         serial: machine.serial_number.clone(),
@@ -160,7 +168,7 @@ fn problems(machines: &Machines, images: &Path) -> Vec<String> {
             ));
         }
     }
-    for machine in &machines.0 {
+    for machine in machines.0.iter().filter(|machine| !machine.is_pool()) {
         if machine.mac.is_none() && machine.uuid.is_none() && machine.serial.is_none() {
             let name = &machine.name;
             problems.push(format!(

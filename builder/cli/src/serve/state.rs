@@ -8,6 +8,8 @@ use trust::enrolment::{BLANK, Code, Disk, EnrolmentError};
 
 /// Problems and answers that are kept: more than fit on a screen.
 const MESSAGES: usize = 100;
+/// With a pool, any client can add a row.
+const ROWS_MAX: usize = 5000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Command {
@@ -57,24 +59,29 @@ pub(super) struct Row {
 pub(super) struct State {
     pub cluster: String,
     pub rows: Vec<Row>,
+    machines: Machines,
     pub messages: VecDeque<String>,
     /// What the operator has typed.
     pub input: String,
 }
 
+fn row(machine: &::serve::Machine) -> Row {
+    Row {
+        name: machine.name.clone(),
+        role: machine.role.clone(),
+        mac: machine.mac.map_or_else(String::new, |mac| mac.to_string()),
+        stage: None,
+        detail: String::new(),
+        disks: Vec::new(),
+    }
+}
+
 impl State {
     pub(super) fn new(cluster: &str, machines: &Machines) -> Self {
-        let row = |machine: &::serve::Machine| Row {
-            name: machine.name.clone(),
-            role: machine.role.clone(),
-            mac: machine.mac.map_or_else(String::new, |mac| mac.to_string()),
-            stage: None,
-            detail: String::new(),
-            disks: Vec::new(),
-        };
         Self {
             cluster: cluster.to_owned(),
-            rows: machines.0.iter().map(row).collect(),
+            rows: machines.0.iter().filter(|machine| !machine.is_pool()).map(row).collect(),
+            machines: machines.clone(),
             messages: VecDeque::new(),
             input: String::new(),
         }
@@ -82,6 +89,13 @@ impl State {
 
     /// Returns whether the event is news.
     pub(super) fn apply(&mut self, event: &Event) -> bool {
+        if let Event::Progress { machine, .. } = event
+            && self.rows.len() < ROWS_MAX
+            && self.rows.iter().all(|row| row.name != *machine)
+        {
+            self.rows.extend(self.machines.named(machine).as_deref().map(row));
+        }
+
         match event {
             Event::Progress { machine, stage, detail, .. } => {
                 let Some(row) = self.rows.iter_mut().find(|row| row.name == *machine) else { return false };

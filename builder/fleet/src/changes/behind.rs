@@ -26,7 +26,8 @@ impl Cluster<'_> {
     pub async fn overwrite(&mut self) -> Result<()> {
         for running in self.unknown_configs().await? {
             self.check_keys(&running)?;
-            if let Some(own) = self.current.get_mut(&running.machine.parse()?) {
+            let name = self.config_of(&running.machine).map(|own| own.header.machine.clone());
+            if let Some(own) = name.and_then(|name| self.current.get_mut(&name)) {
                 own.header.serial = own.header.serial.max(running.serial);
             }
         }
@@ -93,7 +94,7 @@ impl Cluster<'_> {
     }
 
     fn is_unknown(&self, running: &Config) -> bool {
-        let own = running.machine.parse().ok().and_then(|name| self.current.get(&name));
+        let own = self.config_of(&running.machine);
         own.is_some_and(|own| running.serial > own.header.serial)
             || running.issued.parse().is_ok_and(|issued| self.history.contradicts(running.serial, issued))
     }

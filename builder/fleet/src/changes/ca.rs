@@ -80,7 +80,7 @@ impl Cluster<'_> {
     /// Machines list only the kubelet's certificates of the new CA.
     async fn wait_for_nodes(&self) -> Result<()> {
         let request = ApiRequest::new(Verb::Certificates);
-        for machine in self.nodes() {
+        for machine in self.nodes()? {
             wait_until(&format!("the kubelet of {machine} has certificates of the new CA"), async || {
                 let reply: Certificates = self.ask(&machine, &request).await?;
                 for name in ["pki/kubelet-client", "pki/kubelet-server"] {

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Cluster;
 use super::behind::behind;
+use super::pools::by_machine;
 use crate::cluster::directory;
 use crate::kubernetes::Kubernetes;
 use crate::node::site::OutsideLab;
@@ -31,9 +32,9 @@ impl Cluster<'_> {
     /// The running machines. Those in `new` may be off, and do not hold others up.
     pub(super) fn fleet(&self, new: &[MachineName]) -> Result<Fleet> {
         let mut target = self.target()?;
-        target
-            .machines
-            .retain(|machine| self.plan.machines.iter().any(|it| it.name.as_str() == machine.name));
+        target.machines.retain(|machine| {
+            self.config_of(&machine.name).is_some_and(|it| self.plan.has(&it.header.machine))
+        });
         Ok(Fleet {
             target,
             roles: self.around.catalog.roles.clone(),
@@ -50,8 +51,11 @@ impl Cluster<'_> {
         let serial = |config: &MachineConfig| (config.header.machine.to_string(), config.header.serial);
         let mut fleet = self.fleet(&[])?;
         fleet.check_api().await;
-        let preview =
-            fleet.preview(&Goal::Configs(configs.iter().map(serial).collect(), BTreeMap::new())).await?;
+        if configs.iter().any(|config| config.header.pool.is_some()) {
+            Self::refuse_absent_members(&fleet.target)?;
+        }
+        let serials = by_machine(&fleet.target, &configs.iter().map(serial).collect());
+        let preview = fleet.preview(&Goal::Configs(serials, BTreeMap::new())).await?;
         ensure!(
             preview.left_out.is_empty(),
             "this has to reach all machines. Repair these, or remove them from cluster.toml and run slipway cluster apply:\n  {}",
@@ -93,8 +97,9 @@ impl Cluster<'_> {
     ) -> Result<()> {
         let say = self.around.report;
         let target = self.target()?;
-        for name in removed {
-            let outcome = match shut_down(&target, target.find(name.as_str())?, self.resets_removed).await {
+        let leaves = |name: &str| target.signed_for(name).is_some_and(|name| removed.contains(&name));
+        for machine @ Machine { name, .. } in target.machines.iter().filter(|machine| leaves(&machine.name)) {
+            let outcome = match shut_down(&target, machine, self.resets_removed).await {
                 Ok(()) if self.resets_removed => "removed; removes its data and shuts down".to_owned(),
                 Ok(()) => "removed and shut down".to_owned(),
                 Err(error) => format!("removed, but not shut down: keep it switched off ({error:#})"),
@@ -107,9 +112,15 @@ impl Cluster<'_> {
             fleet.check_api().await;
             self.lacks_api.set(fleet.api.is_none());
         }
+        if let Some((pools, api)) = target.pools.as_ref().zip(fleet.api.as_ref()) {
+            for member in pools.members().filter(|member| leaves(&member.name)) {
+                crate::pool::forget(api, &member.name).await?;
+            }
+        }
         let staying = self.current.values().filter(|config| !removed.contains(&config.header.machine));
         let serials: BTreeMap<String, u64> =
             staying.map(|config| (config.header.machine.to_string(), config.header.serial)).collect();
+        let [serials, relabelled] = [serials, relabelled].map(|values| by_machine(&fleet.target, &values));
         let change = async |machine: &Machine| {
             let envelope = self.envelope(machine)?;
             let running = ask(&fleet.target, machine, Verb::Config).await.map_err(Failure::NoAnswer)?;
@@ -180,8 +191,9 @@ impl Cluster<'_> {
 
     /// The latest signed config.
     pub(super) fn envelope(&self, machine: &Machine) -> Result<String> {
-        let name: MachineName = machine.name.parse().context("reading a machine's name")?;
-        let path = directory::config_path(&self.directory, &name);
+        let config =
+            self.config_of(&machine.name).with_context(|| format!("{} has no config", machine.name))?;
+        let path = directory::config_path(&self.directory, &config.header.machine);
         fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
     }
 
@@ -206,7 +218,7 @@ impl Cluster<'_> {
 }
 
 /// Shuts a removed machine down, and waits until it is off: its pods must have ended before its Node is deleted.
-async fn shut_down(target: &Target, machine: &Machine, reset: bool) -> Result<()> {
+pub(crate) async fn shut_down(target: &Target, machine: &Machine, reset: bool) -> Result<()> {
     let request = if reset {
         ApiRequest::new(Verb::ResetMachine).with_body(&ResetRequest { keep_data: false, power_off: true })?
     } else {

@@ -13,6 +13,7 @@ mod encrypt;
 mod members;
 mod moving;
 mod objects;
+mod pools;
 mod review;
 mod rotate;
 mod signer;
@@ -37,6 +38,7 @@ use crate::cluster::{Plan, Secrets, admin, directory, git, keys, manifests, pass
 use crate::node::{Site, Target};
 use crate::rollout::{Goal, Preview};
 
+pub(crate) use deliver::shut_down;
 pub use encrypt::Encryption;
 pub use moving::{Move, MoveOptions};
 pub use review::Review;
@@ -166,7 +168,12 @@ impl<'a> Cluster<'a> {
         let next = |config: &MachineConfig| (config.header.machine.to_string(), config.header.serial + 1);
         let mut fleet = self.fleet(&[])?;
         fleet.check_api().await;
-        fleet.preview(&Goal::Configs(self.current.values().map(next).collect(), BTreeMap::new())).await
+        fleet
+            .preview(&Goal::Configs(
+                pools::by_machine(&fleet.target, &self.current.values().map(next).collect()),
+                BTreeMap::new(),
+            ))
+            .await
     }
 
     /// Renews all certificates and tokens that machines cannot renew by themselves.
@@ -196,11 +203,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn removed(&self) -> Vec<MachineName> {
-        self.current.keys().filter(|name| !self.is_planned(name)).cloned().collect()
-    }
-
-    fn is_planned(&self, name: &MachineName) -> bool {
-        self.plan.machines.iter().any(|machine| machine.name == *name)
+        self.current.keys().filter(|name| !self.plan.has(name)).cloned().collect()
     }
 
     pub fn review(&self, configs: &[MachineConfig]) -> Result<Review> {
@@ -215,6 +218,7 @@ impl<'a> Cluster<'a> {
         if !self.overwrites {
             self.refuse_if_behind().await?;
         }
+        self.refuse_stranded_members()?;
         let removed = self.removed();
         if !removed.is_empty() {
             self.check_removal(&removed).await?;
@@ -236,6 +240,7 @@ impl<'a> Cluster<'a> {
         for config in configs {
             directory::write_config(&self.directory, &config, &self.key)?;
             let name = config.header.machine.clone();
+            config.header.pool.iter().for_each(|pool| self.announce_pool(pool));
             match self.current.get(&name) {
                 None => new.push(name.clone()),
                 Some(old) if old.header.mac == config.header.mac && old.differs_only_in_labels(&config) => {
@@ -288,9 +293,11 @@ impl<'a> Cluster<'a> {
     }
 
     /// The machines that run a kubelet.
-    fn nodes(&self) -> Vec<MachineName> {
-        let nodes = self.plan.machines.iter().filter(|machine| machine.is_node());
-        nodes.map(|machine| machine.name.clone()).collect()
+    fn nodes(&self) -> Result<Vec<MachineName>> {
+        let names = self.target()?.machines.into_iter().map(|machine| machine.name);
+        let nodes =
+            names.filter(|name| self.config_of(name).is_some_and(|it| it.parts.kubernetes_ca().is_some()));
+        Ok(nodes.filter_map(|name| name.parse().ok()).collect())
     }
 }
 

@@ -33,14 +33,14 @@ impl Review {
             let name = &new.header.machine;
             let differences = match current.get(name) {
                 Some(old) => differences(old, new).context("comparing configs")?,
+                None if new.header.pool.is_some() => vec![format!("new pool of role {}", new.header.role)],
                 None => vec![format!("new {} at {}", new.header.role, new.network.address)],
             };
             for difference in differences {
                 changes.entry(difference).or_default().push(name.clone());
             }
         }
-        let is_planned = |name: &MachineName| plan.machines.iter().any(|machine| machine.name == *name);
-        let (staying, removed): (Vec<_>, Vec<_>) = current.keys().cloned().partition(is_planned);
+        let (staying, removed): (Vec<_>, Vec<_>) = current.keys().cloned().partition(|name| plan.has(name));
         if !removed.is_empty() {
             let change = match resets_removed {
                 true => "removed: loses its data and shuts down, and its Node is deleted",

@@ -43,7 +43,8 @@ impl Cluster<'_> {
             Secret::Encryption => self.rotate_encryption_key().await,
             Secret::ServiceAccount { is_stolen } => self.rotate_service_account_key(is_stolen).await,
             Secret::Bootstrap => {
-                let answering = self.answering().await?;
+                let mut answering = self.answering().await?;
+                answering.extend(self.plan.pools.iter().map(|pool| pool.name.clone()));
                 self.secrets.renew_tokens(&self.plan, &answering).context("making new tokens")?;
                 let configs = self.new_configs(false)?;
                 self.apply(configs).await
@@ -106,15 +107,15 @@ impl Cluster<'_> {
         }
         self.reach_all().await?;
         if is_stolen {
-            self.replace_tokens().await;
+            self.replace_tokens().await?;
         }
         Ok(())
     }
 
     /// Kubelets request new tokens for all pods when they start.
-    async fn replace_tokens(&self) {
+    async fn replace_tokens(&self) -> Result<()> {
         let request = ApiRequest::for_service(Verb::Restart, "kubelet");
-        for machine in self.nodes() {
+        for machine in self.nodes()? {
             if let Err(error) = self.ask::<Accepted>(&machine, &request).await {
                 self.around.progress.note(&format!("restart the kubelet of {machine} yourself: {error:#}"));
             }
@@ -122,6 +123,7 @@ impl Cluster<'_> {
         self.around.progress.note(
             "pods get new tokens within two minutes. Restart those that read their token only when they start",
         );
+        Ok(())
     }
 
     /// The cluster agent reports when all Secrets have the first key.

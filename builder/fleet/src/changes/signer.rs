@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
+use machine_config::MachineName;
 use node_api::Verb;
 use node_api::reply::{Config, ConfigChange};
 use trust::envelope;
@@ -16,8 +17,10 @@ impl Cluster<'_> {
     pub(super) async fn check_signer(&self) -> Result<()> {
         let key = [self.key.public().context("reading the public half of the signing key")?];
         let (mut unasked, mut confirmed) = (Vec::new(), 0);
-        for (name, own) in &self.current {
-            let path = directory::config_path(&self.directory, name);
+        let machines: Vec<MachineName> =
+            self.target()?.machines.iter().filter_map(|it| it.name.parse().ok()).collect();
+        for (name, own) in machines.iter().filter_map(|name| Some((name, self.config_of(name.as_str())?))) {
+            let path = directory::config_path(&self.directory, &own.header.machine);
             let bytes = fs::read(&path).with_context(|| format!("reading {}", path.display()))?;
             if envelope::verify(&bytes, &key).is_ok() {
                 continue;
@@ -43,7 +46,7 @@ impl Cluster<'_> {
             }
         }
         ensure!(
-            unasked.len() < self.current.len() || confirmed > 0,
+            unasked.len() < machines.len() || confirmed > 0,
             "another key has signed the configs, and no machine that runs its config answers, so nothing was changed"
         );
         if !unasked.is_empty() {

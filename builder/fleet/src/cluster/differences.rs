@@ -9,7 +9,9 @@ use toml::{Table, Value};
 use super::manifests;
 
 /// Sections of a config, and their names in the description.
-const NAMES: [(&str, &str); 12] = [
+const NAMES: [(&str, &str); 14] = [
+    ("cluster.pools", "pool"),
+    ("cluster.workers", "subnets of workers"),
     ("programs.config.audit-policy", "files.audit-policy"),
     ("programs.config.pod-security", "files.pod-security"),
     ("programs.config", "config"),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use images::profile::Catalog;
+use machine_config::machine::Header;
 use machine_config::{MachineConfig, MachineName};
 use trust::envelope::{self, PublicKey};
 use trust::signing::SigningKey;
@@ -125,6 +126,13 @@ pub fn read_serial(directory: &Path, machine: &MachineName) -> Option<u64> {
     let file = fs::File::open(config_path(directory, machine)).ok()?;
     let comment = BufReader::new(file).lines().nth(3)?.ok()?;
     comment.split_once(&format!(" machine {machine} serial "))?.1.split_whitespace().next()?.parse().ok()
+}
+
+/// The header of a config, if the directory has it. Not verified.
+pub fn read_header(directory: &Path, name: &MachineName) -> Option<Header> {
+    let bytes = fs::read(config_path(directory, name)).ok()?;
+    let config = envelope::verify(&bytes, &[envelope::signer(&bytes).ok()?]).ok()?;
+    toml::from_slice::<toml::Table>(config.payload()).ok()?.remove("header")?.try_into().ok()
 }
 
 /// Reads the latest config of each machine, including machines that are no longer in the plan.

@@ -1,6 +1,7 @@
 //! Descriptions of clusters for labs, and to begin with.
 
 pub const DEMO: &str = include_str!("../../../../profiles/examples/demo.toml");
+pub const POOL: &str = include_str!("../../../../profiles/examples/pool.toml");
 pub const SINGLE: &str = include_str!("../../../../profiles/examples/single.toml");
 pub const THREE: &str = include_str!("../../../../profiles/examples/three.toml");
 pub const STACKED: &str = include_str!("../../../../profiles/examples/stacked.toml");
@@ -30,6 +31,7 @@ mod tests {
             let schema = match plan.name.as_str() {
                 "office" | "racks" => 3,
                 "cilium" => 2,
+                "shop" => 5,
                 _ => 1,
             };
             assert_eq!(config.schema, schema, "{path:?}");

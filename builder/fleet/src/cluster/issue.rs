@@ -1,5 +1,8 @@
 //! Makes the machine configs of a cluster. Each has only the secrets that the machine's parts need.
 
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
 use jiff::{SignedDuration, Timestamp};
 use machine_config::machine::{
     BootstrapToken, Cluster, ControlPlaneConfig, EtcdConfig, Header, LbConfig, MachineConfig, Manifests,
@@ -7,9 +10,9 @@ use machine_config::machine::{
 };
 use machine_config::programs::Programs;
 use machine_config::registry::Registries;
-use machine_config::{MachineName, Part};
+use machine_config::{MachineName, Part, schema};
 
-use super::description::{Plan, PlannedMachine};
+use super::description::{Plan, PlannedMachine, PlannedPool};
 use super::manifests::{self, ManifestsError};
 use super::node_api::{NodeApi, NodeApiError};
 use super::secrets::Secrets;
@@ -27,9 +30,11 @@ pub enum IssueError {
     Manifests(#[from] ManifestsError),
     #[error("the cluster's secrets have no bootstrap token for machine {0}")]
     NoToken(MachineName),
+    #[error("encoding a config")]
+    Encode(#[from] toml::ser::Error),
 }
 
-/// Makes the configs of all machines, in the plan's order.
+/// Makes the configs of all machines and pools, in the plan's order.
 pub fn configs(
     plan: &Plan,
     secrets: &Secrets,
@@ -42,6 +47,7 @@ pub fn configs(
     let days = i64::from(plan.lifetimes.config_days);
     let expires = now.checked_add(SignedDuration::from_hours(days * 24)).map_err(IssueError::Expiry)?;
     let node_api = NodeApi::load(secrets)?;
+    let of_pools = plan.pools.iter().flat_map(|pool| &pool.subnets);
     let cluster = Cluster {
         endpoint: plan.endpoint.clone(),
         pod_subnet: plan.network.pods,
@@ -49,11 +55,13 @@ pub fn configs(
         domain: plan.network.domain.clone(),
         kubernetes: plan.kubernetes.clone(),
         machines: plan.machines.iter().map(|machine| plan.network.member(machine)).collect(),
+        workers: Ipv4Net::aggregate(&of_pools.chain(&plan.network.workers).copied().collect()),
+        pools: plan.pools.iter().map(PlannedPool::for_machines).collect(),
     };
     let manifests = manifests::pack(&plan.manifests)?;
     let config = |machine: &PlannedMachine| -> Result<MachineConfig, IssueError> {
         let is_client = machine.is_node() || machine.parts.contains(&Part::Etcd);
-        let config = MachineConfig {
+        let mut config = MachineConfig {
             schema: SCHEMA,
             install: machine.install,
             wipe: machine.wipe,
@@ -61,6 +69,7 @@ pub fn configs(
                 cluster: plan.name.clone(),
                 cluster_id: secrets.cluster_id.clone(),
                 machine: machine.name.clone(),
+                pool: plan.pool(machine.name.as_str()).map(|pool| pool.name.clone()),
                 role: machine.role.clone(),
                 mac: machine.mac.map(|mac| mac.to_string()),
                 serial,
@@ -69,7 +78,7 @@ pub fn configs(
             },
             network: plan.network.of(machine),
             system: plan.system.clone(),
-            cluster: cluster.clone(),
+            cluster: seen_by(machine, &cluster),
             api: node_api.server(&plan.network.member(machine), plan.lifetimes.authority_days, now)?,
             parts: part_configs(machine, plan, manifests.as_ref(), secrets, serial)?,
             disk: machine.disk.clone(),
@@ -86,9 +95,27 @@ pub fn configs(
                 false => Registries::default(),
             },
         };
-        Ok(MachineConfig { schema: config.oldest_schema(), ..config })
+        if config.header.pool.is_some() {
+            config.network.address = Ipv4Addr::UNSPECIFIED;
+            (config.api.certificate, config.api.key) = (None, None);
+        }
+        Ok(MachineConfig { schema: schema::oldest(&toml::Table::try_from(&config)?), ..config })
     };
-    plan.machines.iter().map(config).collect()
+    plan.recipients().map(|machine| config(&machine)).collect()
+}
+
+/// Only control planes admit and label workers. For the firewalls of the others, their subnets are enough.
+fn seen_by(reader: &PlannedMachine, whole: &Cluster) -> Cluster {
+    let mut cluster = whole.clone();
+    if !reader.parts.contains(&Part::ControlPlane) {
+        cluster.pools.retain(|pool| pool.name == reader.name);
+        cluster.machines.retain(|it| {
+            it.name == reader.name
+                || it.parts.iter().ne([&Part::Worker])
+                || !it.addresses().all(|address| whole.is_for_workers(address))
+        });
+    }
+    cluster
 }
 
 fn part_configs(

@@ -1,5 +1,6 @@
 //! Certificates of the node API, and the files that its clients need.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
@@ -7,7 +8,7 @@ use jiff::Timestamp;
 use machine_config::link::Traffic;
 use machine_config::machine::{Api, Machine};
 use machine_config::pem::{self, BadPem};
-use machine_config::{ClusterName, MachineConfig, MachineName, RoleName};
+use machine_config::{ClusterName, MachineConfig, MachineName, Part, RoleName};
 use node_api::Role;
 use serde::{Deserialize, Serialize};
 use trust::pki::{Authority, IssuedCert, Leaf, PkiError, Usage};
@@ -62,7 +63,11 @@ impl NodeApi {
             usage: Usage::Server,
         };
         let IssuedCert { certificate, key } = self.for_servers.issue(&leaf, valid_for_days(days, now)?)?;
-        Ok(Api { ca: self.trusted.clone(), certificate: certificate.try_into()?, key: key.try_into()? })
+        Ok(Api {
+            ca: self.trusted.clone(),
+            certificate: Some(certificate.try_into()?),
+            key: Some(key.try_into()?),
+        })
     }
 
     /// Issues a client certificate. Its organization is the client's role.
@@ -92,6 +97,12 @@ pub struct Inventory {
     pub cluster: ClusterName,
     #[serde(rename = "machine")]
     pub machines: Vec<InventoryMachine>,
+    /// The role of each pool.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pools: BTreeMap<MachineName, RoleName>,
+    /// They know the members. Empty without pools.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub control_planes: Vec<MachineName>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,12 +120,24 @@ impl Inventory {
             role: machine.role.clone(),
             address: plan.network.member(machine).address_for(Traffic::NodeApi),
         };
-        Self { cluster: plan.name.clone(), machines: plan.machines.iter().map(machine).collect() }
+        let planes = plan.with_part(Part::ControlPlane).filter(|_| !plan.pools.is_empty());
+        Self {
+            cluster: plan.name.clone(),
+            machines: plan.machines.iter().map(machine).collect(),
+            pools: plan.pools.iter().map(|pool| (pool.name.clone(), pool.role.clone())).collect(),
+            control_planes: planes.map(|machine| machine.name.clone()).collect(),
+        }
     }
 
     /// Adds the machines that are in no plan any more, but have not been shut down yet.
     pub fn with(mut self, configs: impl IntoIterator<Item = MachineConfig>) -> Self {
-        self.machines.extend(configs.into_iter().map(|config| InventoryMachine {
+        let (pools, machines): (Vec<_>, Vec<_>) =
+            configs.into_iter().partition(|it| it.header.pool.is_some());
+        for MachineConfig { header, cluster, .. } in pools {
+            self.control_planes.extend(cluster.with_part(Part::ControlPlane).map(|it| it.name.clone()));
+            self.pools.insert(header.machine, header.role);
+        }
+        self.machines.extend(machines.into_iter().map(|config| InventoryMachine {
             address: config.address_for(Traffic::NodeApi),
             name: config.header.machine,
             role: config.header.role,

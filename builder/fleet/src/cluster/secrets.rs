@@ -47,7 +47,7 @@ pub struct Secrets {
     pub etcd_client_ca: Ca,
     /// Issues the server and client certificates of the node API. No machine has its key.
     pub node_api_ca: Ca,
-    /// A token for each machine that runs a kubelet.
+    /// A token for each machine that runs a kubelet, and for each pool.
     pub node_tokens: BTreeMap<MachineName, BootstrapToken>,
     /// The age keys to which the directory is encrypted. Here, an edit in git cannot add one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -159,7 +159,7 @@ impl Secrets {
     /// Adds tokens for new nodes, and drops those of removed ones.
     pub fn complete(&mut self, plan: &Plan) -> Result<(), getrandom::Error> {
         let mut old = std::mem::take(&mut self.node_tokens);
-        for machine in plan.machines.iter().filter(|machine| machine.is_node()) {
+        for machine in plan.recipients().filter(|machine| machine.is_node()) {
             let token = match old.remove(&machine.name) {
                 Some(token) => token,
                 None => BootstrapToken { id: random_text(6)?, secret: Secret::new(random_text(16)?) },

@@ -79,10 +79,13 @@ pub fn moved<'a>(plan: &'a Plan, current: &Configs) -> Vec<&'a MachineName> {
 /// Changes that machines cannot apply.
 pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
     let mut found = Vec::new();
-    for machine in &plan.machines {
+    for machine in &plan.recipients().collect::<Vec<_>>() {
         let Some(old) = current.get(&machine.name) else { continue };
         let name = &machine.name;
         let again = "remove it from cluster.toml, apply, and then add it again";
+        if old.header.pool.is_some() != plan.pool(name.as_str()).is_some() {
+            found.push(format!("{name} cannot change between a machine and a pool: {again}"));
+        }
         if old.header.role != machine.role {
             found.push(format!(
                 "{name} cannot change its role from {} to {}: {again}",
@@ -143,7 +146,11 @@ mod tests {
     }
 
     fn made() -> Made {
-        let plan = description::demo();
+        made_of(DEMO)
+    }
+
+    fn made_of(text: &str) -> Made {
+        let plan = description::parse_shipped(text).unwrap();
         let secrets = Secrets::generate(&plan, now()).unwrap();
         let configs = issue::configs(&plan, &secrets, 1, now()).unwrap();
         let configs = configs.into_iter().map(|config| (config.header.machine.clone(), config)).collect();
@@ -290,5 +297,55 @@ mod tests {
             has_new("etcd2") && !made.update(DEMO, true).is_empty(),
             "it may have left etcd, and joins again"
         );
+    }
+
+    /// Three stacked control planes, and workers that are `listed`, in the subnet of `workers`, or in a `pool`.
+    fn with_workers(way: &str, count: usize) -> String {
+        let machine = |name: String, role: &str, n: usize| {
+            format!(
+                "[[machine]]\nname = '{name}'\nrole = '{role}'\naddress = '10.77.{}.{}'\n",
+                n / 200,
+                10 + n % 200
+            )
+        };
+        let mut text = "name = 'a'\nendpoint = 'api.example'\n[network]\nmachines = '10.77.0.0/16'\npods = '10.240.0.0/14'\n".to_owned();
+        text += match way {
+            "workers" => "workers = '10.77.2.0/23'\n",
+            "pool" => "[[pool]]\nname = 'w0'\nrole = 'worker'\nsubnet = '10.77.2.0/23'\nmax = 400\n",
+            _ => "",
+        };
+        text.extend((0..3).map(|n| machine(format!("cp{n}"), "stacked", n)));
+        text.extend(
+            (0..count).filter(|_| way != "pool").map(|n| machine(format!("w{n}"), "worker", 400 + n)),
+        );
+        text
+    }
+
+    #[test]
+    fn a_new_worker_concerns_only_control_planes_if_workers_have_a_subnet() {
+        for (way, count, known, reissued) in [
+            ("listed", 3, 6, 7),
+            ("listed", 300, 303, 304),
+            ("workers", 3, 4, 4),
+            ("workers", 300, 4, 4),
+            ("pool", 300, 3, 0),
+        ] {
+            let mut made = made_of(&with_workers(way, count));
+            let [worker, plane] = ["w0", "cp0"].map(|name| made.configs[&name.parse().unwrap()].clone());
+            let new = made.update(&with_workers(way, count + 1), false).len();
+            assert_eq!((worker.cluster.machines.len(), new), (known, reissued), "{way}");
+            let bytes = [worker, plane].map(|config| toml::to_string(&config).unwrap().len());
+            println!(
+                "{count} workers, {way}: {bytes:?} bytes for a worker and a control plane; {new} new configs"
+            );
+        }
+    }
+
+    #[test]
+    fn the_config_of_a_pool_has_no_private_key_and_no_other_token() {
+        let made = made_of(crate::cluster::examples::POOL);
+        let text = toml::to_string(&made.configs[&"web".parse().unwrap()]).unwrap();
+        let tokens = made.secrets.node_tokens.values().filter(|token| text.contains(token.secret.expose()));
+        assert!(!text.contains("PRIVATE KEY") && tokens.count() == 1, "{text}");
     }
 }

@@ -216,6 +216,14 @@ impl Kubernetes {
         self.request(Method::PATCH, path, Some(patch)).await
     }
 
+    /// A missing object is no error.
+    pub async fn delete(&self, path: &str) -> Result<(), KubernetesError> {
+        match self.request(Method::DELETE, path, None).await {
+            Err(error) if error.has_status(StatusCode::NOT_FOUND) => Ok(()),
+            outcome => outcome.map(drop),
+        }
+    }
+
     async fn request(
         &self,
         method: Method,

@@ -55,7 +55,9 @@ impl Monitor {
     }
 
     async fn ask(&self, machine: &str) -> Result<Replies> {
-        let machine = self.target.find(machine)?;
+        let known =
+            self.state.lock().machines.iter().find(|it| it.name == machine).map(|it| it.target.clone());
+        let machine = &known.map_or_else(|| self.target.find(machine).cloned(), Ok)?;
         let mut connection = Connection::open(&self.target, machine, self.connect_timeout).await?;
         let Services { services } = connection.document(&ApiRequest::new(Verb::Services)).await?;
         let status: Status = connection.document(&ApiRequest::new(Verb::Status)).await?;

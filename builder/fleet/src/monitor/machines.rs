@@ -1,5 +1,7 @@
 //! A task per machine that asks for its status every second.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
@@ -14,6 +16,7 @@ use super::state::Machine as MachineState;
 use crate::node::{ApiRequest, Connection, Machine, Target};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
 /// With the browser's own interval, a killed machine turns red within five seconds.
 pub const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// After it, the connection is opened again: the machine may have rebooted.
@@ -23,26 +26,50 @@ const SYSTEM_EVERY: u64 = 10;
 /// Status requests between two requests for certificates.
 const CERTIFICATES_EVERY: u64 = 60;
 
-pub fn watch(target: &Target, connect_timeout: Duration, state: &Shared, tasks: &mut JoinSet<()>) {
-    for (place, machine) in target.machines.iter().enumerate() {
-        if machine.address.is_ok() {
-            let watch = Watch {
-                target: target.clone(),
-                machine: machine.clone(),
-                place,
-                connect_timeout,
-                state: state.clone(),
+/// Follows the machines of `target`, and the members of pools as they come and go.
+pub async fn watch(target: Target, connect_timeout: Duration, state: Shared) {
+    let (mut wanted, target) = (target.machines.clone(), Arc::new(target));
+    // Dropping a set ends its task.
+    let mut tasks: BTreeMap<String, (Machine, JoinSet<()>)> = BTreeMap::new();
+    loop {
+        let mut before = std::mem::take(&mut tasks);
+        let mut rows: BTreeMap<_, _> = BTreeMap::new();
+        {
+            let machines = &mut state.lock().machines;
+            rows.extend(machines.drain(..).map(|row| (row.name.clone(), row)));
+            for machine in &wanted {
+                let row = rows.remove(&machine.name).filter(|row| row.target == *machine);
+                machines.push(row.unwrap_or_else(|| MachineState::new(machine, Instant::now())));
+            }
+        }
+        for machine in wanted.iter().filter(|machine| machine.address.is_ok()) {
+            let start = || {
+                let watch = Watch {
+                    target: target.clone(),
+                    machine: machine.clone(),
+                    connect_timeout,
+                    state: state.clone(),
+                };
+                (machine.clone(), JoinSet::from_iter([watch.run()]))
             };
-            tasks.spawn(watch.run());
+            let task = before.remove(&machine.name).filter(|(old, _)| old == machine).unwrap_or_else(start);
+            tasks.insert(machine.name.clone(), task);
+        }
+        drop(before);
+        let Some(pools) = target.pools.as_ref().filter(|pools| pools.are_all_selected) else {
+            return std::future::pending().await;
+        };
+        sleep(MEMBERS_INTERVAL).await;
+        if let Ok(list) = pools.ask().await {
+            wanted.retain(|machine| pools.of(&machine.name).is_none());
+            wanted.extend(list.members.iter().filter_map(|member| pools.running(member)));
         }
     }
 }
 
 struct Watch {
-    target: Target,
+    target: Arc<Target>,
     machine: Machine,
-    /// In the state.
-    place: usize,
     connect_timeout: Duration,
     state: Shared,
 }
@@ -84,7 +111,7 @@ impl Watch {
     }
 
     fn update(&self, change: impl FnOnce(&mut MachineState)) {
-        if let Some(machine) = self.state.lock().machines.get_mut(self.place) {
+        if let Some(machine) = self.state.lock().machines.iter_mut().find(|it| it.name == self.machine.name) {
             change(machine);
         }
     }

@@ -50,7 +50,7 @@ impl Monitor {
     pub fn start(target: Target, api: Option<Kubernetes>, connect_timeout: Duration) -> Self {
         let state = Shared(Arc::new(Mutex::new(State::new(&target, api.is_some(), Instant::now()))));
         let mut tasks = JoinSet::new();
-        machines::watch(&target, connect_timeout, &state, &mut tasks);
+        tasks.spawn(machines::watch(target.clone(), connect_timeout, state.clone()));
         if let Some(api) = api {
             kubernetes::watch(&api, &state, &mut tasks);
         }

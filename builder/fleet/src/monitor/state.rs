@@ -26,6 +26,7 @@ pub struct State {
 
 #[derive(Debug)]
 pub struct Machine {
+    pub target: crate::node::Machine,
     pub name: String,
     pub role: String,
     pub outside: Option<OutsideLab>,
@@ -59,23 +60,9 @@ pub struct KubernetesState {
 
 impl State {
     pub fn new(target: &Target, has_api: bool, now: Instant) -> Self {
-        let machine = |machine: &crate::node::Machine| Machine {
-            name: machine.name.clone(),
-            role: machine.role.clone(),
-            outside: machine.address.as_ref().err().cloned(),
-            answered: now,
-            error: None,
-            status: None,
-            upgrade: None,
-            etcd: None,
-            certificates: Vec::new(),
-            cpu: Series::default(),
-            memory: Series::default(),
-            sampled: None,
-        };
         Self {
             cluster: target.cluster.clone(),
-            machines: target.machines.iter().map(machine).collect(),
+            machines: target.machines.iter().map(|machine| Machine::new(machine, now)).collect(),
             kubernetes: has_api.then(|| KubernetesState {
                 answered: now,
                 error: None,
@@ -113,6 +100,24 @@ impl KubernetesState {
 }
 
 impl Machine {
+    pub fn new(machine: &crate::node::Machine, now: Instant) -> Self {
+        Self {
+            target: machine.clone(),
+            name: machine.name.clone(),
+            role: machine.role.clone(),
+            outside: machine.address.as_ref().err().cloned(),
+            answered: now,
+            error: None,
+            status: None,
+            upgrade: None,
+            etcd: None,
+            certificates: Vec::new(),
+            cpu: Series::default(),
+            memory: Series::default(),
+            sampled: None,
+        }
+    }
+
     /// Whether the last answer is so old that the machine must have a problem.
     pub fn is_silent(&self, now: Instant) -> bool {
         now.duration_since(self.answered) > super::machines::SILENT_AFTER

@@ -3,12 +3,15 @@
 pub mod client;
 mod clocks;
 pub mod fan_out;
+pub mod pools;
 pub mod running_keys;
 pub mod site;
 pub mod target;
+mod verifier;
 
 pub(crate) use client::Refused;
 pub use client::{ApiRequest, Connection, Lines, Upload};
+pub use pools::Pools;
 pub use site::Site;
 pub use target::{Machine, Target};
 

@@ -48,6 +48,12 @@ impl Site {
             .ok_or_else(|| OutsideLab::Machine { lab: lab.to_owned() })
     }
 
+    /// The same for a member of a pool, whose name a lab does not know.
+    pub fn member_api(&self, own: SocketAddr) -> Result<SocketAddr, OutsideLab> {
+        let Some((lab, ports)) = self.lab()? else { return Ok(own) };
+        ports.addresses.get(&own).copied().ok_or_else(|| OutsideLab::Machine { lab: lab.to_owned() })
+    }
+
     /// `HOST:PORT` of the Kubernetes API. `own` is the one in the kubeconfig.
     pub fn kubernetes(&self, own: String) -> Result<String, OutsideLab> {
         let Some((lab, ports)) = self.lab()? else { return Ok(own) };

@@ -1,19 +1,24 @@
 //! The machines of a cluster and the client certificate, from the cluster's `node-api/` directory.
 
-use std::net::{IpAddr, SocketAddr};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
+use machine_config::MachineName;
+use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use trust::pki::CertInfo;
 
+use super::Pools;
 use super::site::{OutsideLab, Site};
+use super::verifier::Verifier;
 use crate::cluster::git;
-use crate::cluster::node_api::{ADMIN, CA_FILE, DIRECTORY, Inventory, MACHINES_FILE};
+use crate::cluster::node_api::{ADMIN, CA_FILE, DIRECTORY, Inventory, InventoryMachine, MACHINES_FILE};
 
 const WARN_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
 
@@ -32,6 +37,7 @@ pub struct Target {
     pub cluster: String,
     pub machines: Vec<Machine>,
     pub tls: Arc<ClientConfig>,
+    pub pools: Option<Arc<Pools>>,
 }
 
 impl Target {
@@ -44,7 +50,7 @@ impl Target {
             .unwrap()
             .with_root_certificates(rustls::RootCertStore::empty())
             .with_no_client_auth();
-        Self { cluster: "simulated".to_owned(), machines, tls: Arc::new(tls) }
+        Self { cluster: "simulated".to_owned(), machines, tls: Arc::new(tls), pools: None }
     }
 
     /// Reads the client files of the cluster in `cluster`, which runs at `site`. An empty `names` selects all machines.
@@ -65,13 +71,44 @@ impl Target {
             Some(name) => name.to_owned(),
             None => only_identity(&directory)?,
         };
-        let tls = config(&directory.join(CA_FILE), &directory.join(&name))?;
+        let pools = inventory.pools.keys().map(ToString::to_string).collect();
+        let tls = Arc::new(config(&directory.join(CA_FILE), &directory.join(&name), pools)?);
         warn_of_expiry(&directory.join(format!("{name}.crt")));
-        Ok(Self {
+        let mut target = Self {
             cluster: inventory.cluster.to_string(),
-            machines: select(&inventory, names, site)?,
-            tls: Arc::new(tls),
-        })
+            machines: listed(&inventory, site),
+            tls,
+            pools: None,
+        };
+        let needs_members = names.is_empty() || names.iter().any(|name| target.find(name).is_err());
+        if needs_members && !inventory.pools.is_empty() {
+            let mut planes = target.clone();
+            planes.machines.retain(|it| inventory.control_planes.iter().any(|name| name.as_str() == it.name));
+            let mut pools = Pools::load(inventory.pools, planes, site, &directory);
+            pools.are_all_selected = names.is_empty();
+            target.machines.extend(pools.members().filter_map(|it| {
+                if names.contains(&it.name) { pools.machine(it) } else { pools.running(it) }
+            }));
+            target.pools = Some(Arc::new(pools));
+        }
+        target.select(names)
+    }
+
+    fn select(mut self, names: &[String]) -> Result<Self> {
+        for name in names {
+            let all =
+                || self.machines.iter().map(|machine| machine.name.as_str()).collect::<Vec<_>>().join(", ");
+            let machine = self.find(name).map_err(|error| anyhow!("{error} (it has {})", all()))?;
+            machine.address.clone().with_context(|| name.clone())?;
+        }
+        self.machines.retain(|machine| names.is_empty() || names.contains(&machine.name));
+        Ok(self)
+    }
+
+    /// The machine or pool that a machine's config is signed for.
+    pub fn signed_for(&self, machine: &str) -> Option<MachineName> {
+        let pool = self.pools.as_ref().and_then(|pools| pools.of(machine));
+        pool.map(|(pool, _)| pool.clone()).or_else(|| machine.parse().ok())
     }
 
     pub fn find(&self, name: &str) -> Result<&Machine> {
@@ -90,27 +127,13 @@ fn warn_of_expiry(certificate: &Path) {
     }
 }
 
-fn select(inventory: &Inventory, names: &[String], site: &Site) -> Result<Vec<Machine>> {
-    for name in names {
-        if !inventory.machines.iter().any(|machine| machine.name.as_str() == name) {
-            let all: Vec<&str> = inventory.machines.iter().map(|machine| machine.name.as_str()).collect();
-            bail!("cluster {} has no machine named {name} (it has {})", inventory.cluster, all.join(", "));
-        }
-    }
-    let selected = inventory
-        .machines
-        .iter()
-        .filter(|machine| names.is_empty() || names.iter().any(|name| name == machine.name.as_str()));
-    selected
-        .map(|machine| {
-            let own = SocketAddr::new(IpAddr::V4(machine.address), node_api::PORT);
-            let address = site.node_api(machine.name.as_str(), own);
-            if !names.is_empty() {
-                address.as_ref().map_err(OutsideLab::clone).with_context(|| machine.name.to_string())?;
-            }
-            Ok(Machine { name: machine.name.to_string(), role: machine.role.to_string(), address })
-        })
-        .collect()
+fn listed(inventory: &Inventory, site: &Site) -> Vec<Machine> {
+    let machine = |it: &InventoryMachine| Machine {
+        name: it.name.to_string(),
+        role: it.role.to_string(),
+        address: site.node_api(it.name.as_str(), (it.address, node_api::PORT).into()),
+    };
+    inventory.machines.iter().map(machine).collect()
 }
 
 /// `admin`, or the only identity.
@@ -131,15 +154,19 @@ pub(crate) fn only_identity(directory: &Path) -> Result<String> {
     }
 }
 
-fn config(ca: &Path, identity: &Path) -> Result<ClientConfig> {
+fn config(ca: &Path, identity: &Path, pools: BTreeSet<String>) -> Result<ClientConfig> {
     let read = |path: &Path| std::fs::read(path).with_context(|| format!("reading {}", path.display()));
     let with = |extension: &str| PathBuf::from(format!("{}.{extension}", identity.display()));
-    client_config(&read(ca)?, &read(&with("crt"))?, &read(&with("key"))?)
+    with_pools(&read(ca)?, &read(&with("crt"))?, &read(&with("key"))?, pools)
         .with_context(|| format!("using {} and the identity {}", ca.display(), identity.display()))
 }
 
 /// Makes the TLS configuration of a client from PEM files.
 pub fn client_config(ca: &[u8], certificate: &[u8], key: &[u8]) -> Result<ClientConfig> {
+    with_pools(ca, certificate, key, BTreeSet::new())
+}
+
+fn with_pools(ca: &[u8], certificate: &[u8], key: &[u8], pools: BTreeSet<String>) -> Result<ClientConfig> {
     let certificates = |pem: &[u8]| -> Result<Vec<CertificateDer<'static>>> {
         let found = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
         found.map_err(|_| anyhow!("no usable certificate"))
@@ -149,10 +176,15 @@ pub fn client_config(ca: &[u8], certificate: &[u8], key: &[u8]) -> Result<Client
         roots.add(certificate).context("reading the CA's certificate")?;
     }
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| anyhow!("no usable private key"))?;
-    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let by_ca = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone())
+        .build()
+        .context("reading the CA's certificate")?;
+    ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .context("configuring TLS")?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier { by_ca, pools }))
         .with_client_auth_cert(certificates(certificate)?, key)
         .context("using the client's certificate")
 }
@@ -168,7 +200,7 @@ mod tests {
         let inventory = Inventory::of(&plan);
         let select = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-            select(&inventory, &names, &Site::Real)
+            Target::simulated(listed(&inventory, &Site::Real)).select(&names).map(|target| target.machines)
         };
         assert_eq!(select(&[]).unwrap().len(), plan.machines.len());
         let one = select(&["w1"]).unwrap();

@@ -5,7 +5,8 @@ mod plan;
 
 use anyhow::{Context as _, Result};
 use futures_util::{StreamExt as _, stream};
-use machine_config::PlainConfig;
+use machine_config::machine::Cluster;
+use machine_config::{Part, PlainConfig};
 use node_api::Verb;
 use node_api::inspect::{Check, ProbeRequest, ProbeResult, Probes};
 use node_api::limits::CHECKS_MAX;
@@ -46,9 +47,7 @@ pub async fn all(target: &Target, progress: &Progress) -> Result<Report> {
             Err(error) => silent.push((machine.name, format!("{error:#}"))),
         }
     }
-    let (first, _) = answering.first().context("no machine answers: read their consoles")?;
-    let config: Config = ask(target, first, Verb::Config).await?;
-    let mut cluster = PlainConfig::parse(&config.text).context("reading the machines' config")?.cluster;
+    let mut cluster = whole_cluster(target, answering.iter().map(|(machine, _)| machine)).await?;
     cluster.machines.retain(|it| target.find(it.name.as_str()).is_ok_and(|found| found.address.is_ok()));
     let networks = answering.iter().map(|(machine, network)| (machine.name.as_str(), network)).collect();
     let task = progress.task("probe", "between all machines", Amount::Steps(answering.len() as u64));
@@ -73,6 +72,32 @@ pub async fn all(target: &Target, progress: &Progress) -> Result<Report> {
     problems.extend(diagnosis::problems(&checks));
     problems.extend(diagnosis::virtual_address(&cluster, &networks).filter(|_| silent.is_empty()));
     Ok(Report { problems, checks })
+}
+
+/// Only control planes know all workers.
+async fn whole_cluster(target: &Target, answering: impl Iterator<Item = &Machine>) -> Result<Cluster> {
+    let mut known: Option<Cluster> = None;
+    for machine in answering {
+        let config: Config = ask(target, machine, Verb::Config).await?;
+        let PlainConfig { header, cluster, .. } =
+            PlainConfig::parse(&config.text).context("reading the machines' config")?;
+        if cluster.workers.is_empty()
+            || cluster.with_part(Part::ControlPlane).any(|it| it.name == header.machine)
+        {
+            known = Some(cluster);
+            break;
+        }
+        let known = known.get_or_insert_with(|| cluster.clone());
+        known.machines.retain(|it| it.name != header.machine);
+        known.machines.extend(cluster.machine(&header.machine).filter(|_| header.pool.is_none()).cloned());
+        known.pools.extend(cluster.pools);
+    }
+    let mut cluster = known.context("no machine answers: read their consoles")?;
+    for member in target.pools.iter().flat_map(|pools| pools.members()) {
+        let found = cluster.pool_of(&member.name).zip(member.name.parse().ok()).zip(member.address);
+        cluster.machines.extend(found.map(|((pool, name), address)| pool.member(name, address)));
+    }
+    Ok(cluster)
 }
 
 async fn run(target: &Target, machine: &Machine, checks: Vec<Check>) -> Result<Vec<ProbeResult>> {

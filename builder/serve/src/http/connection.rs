@@ -241,7 +241,7 @@ async fn enrol(body: Incoming, client: SocketAddr, shared: &Shared) -> Response<
             Decision::Give(machine) => machine,
         }
     };
-    let path = shared.configs.join(format!("{}.slipway", machine.name));
+    let path = shared.configs.join(format!("{}.slipway", machine.signed_for()));
     let sealed = match tokio::fs::read(&path).await {
         Ok(config) => request.key.seal(&config).map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),

@@ -4,6 +4,7 @@ mod connection;
 mod file;
 mod script;
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 
 use hyper::Method;
@@ -38,11 +39,11 @@ impl Images {
     #[must_use]
     pub fn loader(&self, machines: &Machines, path: &str) -> Option<PathBuf> {
         let path = path.trim_start_matches('/');
-        let (roles, name): (Vec<&str>, &str) = match path.split_once('/') {
-            Some((machine, name)) => (vec![&machines.named(machine)?.role], name),
-            None => (machines.0.iter().map(|machine| machine.role.as_str()).collect(), path),
+        let (roles, name): (Vec<String>, &str) = match path.split_once('/') {
+            Some((machine, name)) => (vec![machines.named(machine)?.role.clone()], name),
+            None => (machines.0.iter().map(|machine| machine.role.clone()).collect(), path),
         };
-        let files = roles.into_iter().map(|role| self.file(role, name));
+        let files = roles.iter().map(|role| self.file(role, name));
         LOADERS.contains(&name).then(|| files.into_iter().find(|file| file.is_file())).flatten()
     }
 }
@@ -56,7 +57,7 @@ pub enum Route<'a> {
     Identify,
     Find(Identity),
     File {
-        machine: &'a Machine,
+        machine: Cow<'a, Machine>,
         name: &'a str,
     },
     Enrol,

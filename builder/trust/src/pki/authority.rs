@@ -166,7 +166,11 @@ fn self_signed(common_name: &str, key: &KeyPair, validity: Validity) -> Result<S
     Ok(params.self_signed(key).map_err(making)?.pem())
 }
 
-fn parameters(common_name: &str, organization: Option<&str>, validity: Validity) -> CertificateParams {
+pub(super) fn parameters(
+    common_name: &str,
+    organization: Option<&str>,
+    validity: Validity,
+) -> CertificateParams {
     let mut params = CertificateParams::default();
     let mut subject = DistinguishedName::new();
     if let Some(organization) = organization {

@@ -93,6 +93,11 @@ impl CertInfo {
         self.own_key_id.iter().flatten().map(|byte| format!("{byte:02x}")).collect()
     }
 
+    /// See [`super::member::id`].
+    pub fn member_id(&self) -> String {
+        super::member::id(&self.public_key)
+    }
+
     /// Renewal is due after two thirds of the lifetime; the last third is for retries.
     pub fn renew_at(&self) -> Timestamp {
         let life = self.not_after.duration_since(self.not_before);

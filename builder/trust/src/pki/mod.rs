@@ -2,6 +2,7 @@
 
 mod authority;
 mod cert_info;
+pub mod member;
 mod request;
 
 pub use authority::{Authority, IssuedCert, Leaf, Usage, Validity};

@@ -19,6 +19,8 @@ pub struct Request {
     pub addresses: Vec<IpAddr>,
     /// Number of other alternative names: mail addresses, URIs, malformed addresses.
     pub other_names: usize,
+    /// See [`super::member::id`].
+    pub member_id: String,
 }
 
 impl Request {
@@ -32,6 +34,7 @@ impl Request {
         let mut names = Self {
             common_names: texts(subject.iter_common_name()).map_err(unreadable)?,
             organizations: texts(subject.iter_organization()).map_err(unreadable)?,
+            member_id: super::member::id(request.certification_request_info.subject_pki.raw),
             ..Self::default()
         };
         for extension in request.requested_extensions().into_iter().flatten() {

@@ -10,9 +10,10 @@ use std::time::Duration;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use machine_config::pem::Secret;
 use rustls::pki_types::ServerName;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
@@ -45,8 +46,8 @@ const TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
 
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
-    #[error("connecting to {SERVER}: {0}")]
-    Connect(io::Error),
+    #[error("connecting to {0}: {1}")]
+    Connect(String, io::Error),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error("{request}: {source}")]
@@ -61,8 +62,15 @@ pub enum ApiError {
     Refused { request: String, status: StatusCode, message: String },
 }
 
+pub(crate) enum Credentials {
+    Certificate(Identity),
+    Token(Secret),
+}
+
 #[derive(Debug)]
 pub(crate) struct Api {
+    server: String,
+    token: Option<Secret>,
     sender: SendRequest<Full<Bytes>>,
 }
 
@@ -72,16 +80,29 @@ impl Api {
     pub(crate) async fn connect() -> Result<Self, ApiError> {
         let pki = |name: &str| PathBuf::from(paths::PKI).join(name);
         let identity = Identity::load(&pki("cluster-agent.crt"), &pki("cluster-agent.key"))?;
-        let config = client_config(&pki("kubernetes-ca.crt"), Some(identity))?;
+        Self::connect_to(&SERVER.ip().to_string(), SERVER.port(), Credentials::Certificate(identity)).await
+    }
+
+    pub(crate) async fn connect_to(
+        host: &str,
+        port: u16,
+        credentials: Credentials,
+    ) -> Result<Self, ApiError> {
+        let (identity, token) = match credentials {
+            Credentials::Certificate(identity) => (Some(identity), None),
+            Credentials::Token(token) => (None, Some(token)),
+        };
+        let config = client_config(&PathBuf::from(paths::PKI).join("kubernetes-ca.crt"), identity)?;
+        let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Name(host.to_owned()))?;
+        let server = format!("{host}:{port}");
         let connecting = async {
-            let stream = TcpStream::connect(SERVER).await?;
-            TlsConnector::from(Arc::new(config)).connect(ServerName::from(SERVER.ip()), stream).await
+            let stream = TcpStream::connect(&server).await?;
+            TlsConnector::from(Arc::new(config)).connect(name, stream).await
         };
-        let stream = match timeout(DEADLINE, connecting).await {
-            Ok(outcome) => outcome.map_err(ApiError::Connect)?,
-            Err(_) => return Err(ApiError::Connect(io::ErrorKind::TimedOut.into())),
-        };
-        let mut api = Self::over(stream).await?;
+        let stream =
+            timeout(DEADLINE, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let stream = stream.map_err(|error| ApiError::Connect(server.clone(), error))?;
+        let mut api = Self { server, token, ..Self::over(stream).await? };
         api.get_text("/readyz").await?;
         Ok(api)
     }
@@ -95,7 +116,7 @@ impl Api {
             .map_err(|source| ApiError::Http { request: "handshake".to_owned(), source })?;
         // If the connection fails, the next request reports it.
         tokio::spawn(connection);
-        Ok(Self { sender })
+        Ok(Self { sender, server: SERVER.to_string(), token: None })
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ApiError> {
@@ -107,7 +128,7 @@ impl Api {
         existing(self.get(path).await)
     }
 
-    pub(super) async fn find_metadata(&mut self, path: &str) -> Result<Option<Metadata>, ApiError> {
+    pub(crate) async fn find_metadata(&mut self, path: &str) -> Result<Option<Metadata>, ApiError> {
         existing(
             self.request(Method::GET, path, None, OBJECT_METADATA).await.map(|Found { metadata }| metadata),
         )
@@ -212,6 +233,10 @@ impl Api {
         self.request::<IgnoredAny>(Method::PATCH, path, Some(body), JSON).await.map(drop)
     }
 
+    pub(crate) async fn create(&mut self, collection: &str, object: &Value) -> Result<Found, ApiError> {
+        self.request(Method::POST, collection, Some((JSON, object)), JSON).await
+    }
+
     /// Replaces an object and returns the result.
     pub(super) async fn put(&mut self, path: &str, object: &Value) -> Result<Value, ApiError> {
         self.request(Method::PUT, path, Some((JSON, object)), JSON).await
@@ -289,11 +314,11 @@ impl Api {
         request: &str,
     ) -> Result<Response<Incoming>, ApiError> {
         let failed = |source| ApiError::Http { request: request.to_owned(), source };
-        let mut builder = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, SERVER.to_string())
-            .header(ACCEPT, accept);
+        let mut builder =
+            Request::builder().method(method).uri(path).header(HOST, &self.server).header(ACCEPT, accept);
+        if let Some(token) = &self.token {
+            builder = builder.header(AUTHORIZATION, format!("Bearer {}", token.expose()));
+        }
         let mut bytes = Bytes::new();
         if let Some((kind, value)) = body {
             builder = builder.header(CONTENT_TYPE, kind);

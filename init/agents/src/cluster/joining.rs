@@ -6,18 +6,23 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use machine_config::machine::{BootstrapToken, Cluster, ControlPlaneConfig};
 use machine_config::{MachineConfig, MachineName};
+use node_api::reply::Applicant;
 use serde::de::IgnoredAny;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use trust::pki::{Authority, PkiError, Validity};
 
 use super::approval::{Approval, Decision, DenialReason, Heartbeats, Table, decide, with_certificate};
 use super::client::{Api, ApiError};
+use super::pools::admission::{Claim, Obstacle, admit};
+use super::pools::{REASON, Roster};
 use super::task::{POLL, REPORT_AFTER, RETRY_DELAY, SESSION};
 use node_common::files;
 use node_common::notify::Notifier;
@@ -27,9 +32,11 @@ use node_common::paths;
 const STARTUP_POLL: Duration = Duration::from_millis(500);
 /// Number of refused requests to remember.
 const REFUSED_MAX: usize = 1000;
+/// A machine that still wants to join asks again. One that is gone must not take a place in its pool later.
+const JOIN_WITHIN: SignedDuration = SignedDuration::from_mins(3);
 
-const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+pub(crate) const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
 pub(super) struct Joining<'a> {
     cluster: Cluster,
@@ -39,6 +46,9 @@ pub(super) struct Joining<'a> {
     /// Certificate requests that were left pending. They cannot change, so they are not read again.
     refused: BTreeSet<String>,
     heartbeats: Heartbeats,
+    /// The machines that could not join their pool in the last round, and in this one.
+    pub waiting: Rc<RefCell<Vec<Applicant>>>,
+    applicants: BTreeMap<MachineName, Applicant>,
     /// The API server cannot be reached, or refuses approvals.
     is_blocked: bool,
     controllers_run: bool,
@@ -58,6 +68,8 @@ impl<'a> Joining<'a> {
             notifier,
             refused: BTreeSet::new(),
             heartbeats: Heartbeats::default(),
+            waiting: Rc::default(),
+            applicants: BTreeMap::new(),
             is_blocked: false,
             controllers_run: false,
         })
@@ -129,6 +141,7 @@ impl<'a> Joining<'a> {
             }
             page = table.metadata.next_page;
             if page.is_empty() {
+                self.waiting.replace(std::mem::take(&mut self.applicants).into_values().collect());
                 return Ok(());
             }
         }
@@ -136,8 +149,8 @@ impl<'a> Joining<'a> {
 
     fn refuse(&mut self, name: String, reason: &DenialReason) {
         self.problem(&format!("certificate request {name} is left pending: {reason}"));
-        // A node that is still running may have stopped by the next poll.
-        if !matches!(reason, DenialReason::StillRunning(_)) {
+        // A node that is still running may have stopped by the next poll, and a member may have joined.
+        if !matches!(reason, DenialReason::StillRunning(_) | DenialReason::NoMember(_)) {
             if self.refused.len() >= REFUSED_MAX {
                 self.refused.clear();
             }
@@ -153,10 +166,13 @@ impl<'a> Joining<'a> {
             Err(ApiError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(None),
             outcome => outcome?,
         };
-        let approval = match decide(&self.cluster, &self.tokens, &csr) {
+        let roster =
+            if self.cluster.pools.is_empty() { Roster::default() } else { Roster::read(api).await? };
+        let (approval, join) = match decide(&self.cluster, &self.tokens, &roster, &csr) {
             Decision::Ignore => return Ok(None),
             Decision::LeavePending(reason) => return Ok(Some(reason)),
-            Decision::Approve(approval) => approval,
+            Decision::Approve(approval) => (approval, None),
+            Decision::Join { claim, user, approval } => (approval, Some((claim, user))),
         };
         if let Some(machine) = &approval.joining
             && self.is_running(api, machine).await?
@@ -170,17 +186,64 @@ impl<'a> Joining<'a> {
             Err(error) => return Ok(Some(DenialReason::Unsignable(error.to_string()))),
         };
         let outcome = async {
-            let approved = api.put(&format!("{REQUESTS}/{name}/approval"), &approval.object).await?;
-            api.put(&format!("{REQUESTS}/{name}/status"), &with_certificate(&approved, &certificate)).await
+            let path = format!("{REQUESTS}/{name}");
+            // After the signing, which has checked that the machine has the key.
+            if let Some((claim, user)) = &join
+                && !self.enter(api, (&path, &csr), &roster, claim, user).await?
+            {
+                return Ok(false);
+            }
+            let approved = api.put(&format!("{path}/approval"), &approval.object).await?;
+            api.put(&format!("{path}/status"), &with_certificate(&approved, &certificate)).await.map(|_| true)
         };
         match outcome.await {
-            // Another control plane was faster.
-            Err(ApiError::Refused { status: StatusCode::CONFLICT, .. }) => return Ok(None),
+            // With these errors, another control plane was faster.
+            Ok(false)
+            | Err(ApiError::Refused { status: StatusCode::CONFLICT | StatusCode::NOT_FOUND, .. }) => {
+                return Ok(None);
+            }
             outcome => drop(outcome?),
         }
         let leaf = &approval.leaf;
         tracing::info!(node = leaf.common_name, usage = ?leaf.usage, request = name, "certificate issued");
         Ok(None)
+    }
+
+    /// Enters a machine in the roster, or tells it why it waits. Returns whether it is a member.
+    async fn enter(
+        &mut self,
+        api: &mut Api,
+        (path, csr): (&str, &Value),
+        roster: &Roster,
+        claim: &Claim,
+        user: &str,
+    ) -> Result<bool, ApiError> {
+        let created = csr["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok());
+        if created.is_some_and(|created| Timestamp::now().duration_since(created) > JOIN_WITHIN) {
+            return api.delete(path).await.map(|()| false);
+        }
+        let mut outcome = admit(&self.cluster, &self.tokens, roster, user, claim);
+        for member in outcome.as_ref().map(|admission| admission.displaced.clone()).unwrap_or_default() {
+            if self.is_running(api, &member).await? {
+                outcome = Err(Obstacle::InUse(member));
+            }
+        }
+        let needs_approval = outcome == Err(Obstacle::Approval);
+        let reason = match outcome {
+            Ok(admission) if admission.entries.is_empty() => return Ok(true),
+            Ok(admission) => return roster.change(api, &admission.entries).await.map(|()| true),
+            Err(obstacle) => obstacle.to_string(),
+        };
+        // Only once: control planes with different configs would overwrite each other without a pause.
+        if csr["metadata"]["annotations"][REASON].is_null() {
+            api.merge(path, &json!({ "metadata": { "annotations": { REASON: reason } } })).await?;
+        }
+        if self.applicants.len() < REFUSED_MAX {
+            let applicant =
+                Applicant { name: claim.name.to_string(), address: claim.address, reason, needs_approval };
+            self.applicants.insert(claim.name.clone(), applicant);
+        }
+        Ok(false)
     }
 
     fn sign(&self, approval: &Approval) -> Result<String, PkiError> {
@@ -220,7 +283,6 @@ mod tests {
     use base64::Engine;
     use base64::engine::general_purpose::STANDARD;
     use machine_config::Part;
-    use serde_json::{Value, json};
 
     use super::super::fake::with_api;
     use super::*;

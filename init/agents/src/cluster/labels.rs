@@ -57,7 +57,7 @@ fn correct(cluster: &Cluster, serial: u64, node: &Metadata) -> Option<Vec<Correc
     if recorded.is_some_and(|recorded| recorded > serial) {
         return None;
     }
-    let Some(machine) = cluster.machine(&name) else {
+    let Some(machine) = &cluster.machine_or_member(&name) else {
         // Nodes without the annotation do not come from a machine config.
         return recorded.map(|_| vec![Correction::Delete { path }]);
     };

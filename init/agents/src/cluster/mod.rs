@@ -19,9 +19,11 @@ mod labels;
 mod nfs_policy;
 mod objects;
 mod out_of_service;
+pub(crate) mod pools;
 pub(crate) mod replies;
 mod task;
 mod wanted;
 
 pub use client::ApiError;
+pub(crate) use joining::REQUESTS;
 pub use task::{ClusterAgentError, run};

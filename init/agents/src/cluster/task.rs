@@ -20,7 +20,7 @@ use super::extras::Extras;
 use super::joining::Joining;
 use super::labels::{Correction, corrections, taint_patch};
 use super::objects::{self, Object};
-use super::{dead_pods, dns_health, encryption, extension, out_of_service};
+use super::{dead_pods, dns_health, encryption, extension, out_of_service, pools};
 use crate::machine::{self, MachineError};
 use node_common::files;
 use node_common::notify::Notifier;
@@ -62,8 +62,11 @@ pub fn run() -> Result<(), ClusterAgentError> {
         .map_err(ClusterAgentError::Runtime)?;
     let notifier = RefCell::new(Notifier::from_environment());
     let mut joining = Joining::new(&config, &plane, &notifier).map_err(ClusterAgentError::Authority)?;
+    let (cluster, waiting) = (config.cluster.clone(), joining.waiting.clone());
     let mut upkeep = Upkeep::new(config, plane, &notifier);
-    runtime.block_on(async { tokio::join!(joining.serve(), upkeep.serve()) });
+    runtime.block_on(async {
+        tokio::join!(joining.serve(), upkeep.serve(), pools::task::serve(&cluster, &waiting))
+    });
     Ok(())
 }
 
@@ -105,7 +108,7 @@ impl<'a> Upkeep<'a> {
                     self.problem(&format!("the cluster's objects are not applied: {error}"));
                 }
                 // A refusal costs the API server more than a closed port does.
-                let pause = if matches!(error, ApiError::Connect(_)) { RETRY_DELAY } else { POLL };
+                let pause = if matches!(error, ApiError::Connect(..)) { RETRY_DELAY } else { POLL };
                 sleep(pause).await;
             }
         }
@@ -263,7 +266,7 @@ impl<'a> Upkeep<'a> {
         match correction {
             Correction::Labels { path, patch } => api.merge(path, patch).await,
             Correction::Taints { path, machine } => {
-                let Some(machine) = self.config.cluster.machine(machine) else { return Ok(()) };
+                let Some(machine) = &self.config.cluster.machine_or_member(machine) else { return Ok(()) };
                 let node = api.get(path).await?;
                 api.merge(path, &taint_patch(machine, &node)).await
             }

@@ -58,7 +58,7 @@ impl Configs {
             Some(trial) => record::publish(&trial)?,
             None => record::remove()?,
         }
-        let Ok(running) = machine::load() else {
+        let Ok(running) = machine::load_published() else {
             configs.publish()?;
             return Ok(configs);
         };

@@ -7,6 +7,7 @@ mod configs;
 mod errors;
 mod iso9660;
 mod live;
+mod member;
 mod network_trial;
 mod observe;
 mod offer;
@@ -52,6 +53,8 @@ pub enum ConfigAgentError {
     Restart(#[from] RestartError),
     #[error("asking PID 1: {0}")]
     Health(String),
+    #[error("using {} as the identity of this member: {}", paths::MEMBER_IDENTITY, .0)]
+    Identity(String),
 }
 
 /// Returns the keys that may sign updates, on a machine with a config.

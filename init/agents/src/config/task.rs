@@ -14,7 +14,7 @@ use super::choice::{Accepted, Candidate, Choice, Source, choose, problem};
 use super::configs::Configs;
 use super::live::{needs_reboot, on_trial};
 use super::offer::{self, Offer};
-use super::{observe, record, trial};
+use super::{member, observe, record, trial};
 use node_api::reply::TrialPhase;
 use node_common::image::Image;
 use node_common::notify::Notifier;
@@ -65,6 +65,10 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
         if choice.accepted.as_ref().is_some_and(has_failed) {
             choice = choose(stored, &trusted, &machine);
         }
+        if let Some(accepted) = &mut choice.accepted {
+            member::personalise(&mut accepted.config, Path::new(paths::MEMBER_IDENTITY))
+                .map_err(|error| ConfigAgentError::Identity(error.to_string()))?;
+        }
         let serial = choice.accepted.as_ref().map(|accepted| accepted.config.header.serial);
         let rollback = failed.filter(|trial| Some(trial.serial) > serial).as_ref().map(trial::problem);
         let problem = problem(&choice, machine.now).or(rollback);
@@ -87,10 +91,11 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
         thread::sleep(FIRST_POLL);
     };
     let mut configs = Configs::of_this_boot(&accepted)?;
-    let Header { machine, cluster, serial, expires, .. } = &configs.stored.header;
-    let address = configs.running.network.address;
+    let Header { machine, pool, cluster, serial, expires, .. } = &configs.stored.header;
+    let place =
+        pool.as_ref().map_or(configs.running.network.address.to_string(), |pool| format!("pool {pool}"));
     tracing::info!(serial, source = %accepted.source, %expires, "config accepted");
-    notifier.status(&format!("is {machine} of cluster {cluster}, {address}"));
+    notifier.status(&format!("is {machine} of cluster {cluster}, {place}"));
     let offers = offer::listen()?;
     notifier.ready();
     // Readiness clears earlier problems.

@@ -4,6 +4,7 @@
 //! the node's CPUs are busy. A kernel answers pings in both cases, and pings cost no writes to etcd.
 
 mod grace;
+mod members;
 mod pings;
 mod steps;
 mod task;

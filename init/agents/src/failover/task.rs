@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::pings::{INTERVAL, Peer, Peers, Pings};
 use super::verdict::{Lease, Suspect, Verdict, suspects, verdict};
-use super::{grace, steps};
+use super::{grace, members, steps};
 use crate::cluster::client::{Api, ApiError};
 use crate::machine::{self, MachineError};
 
@@ -63,7 +63,9 @@ pub fn run() -> Result<(), FailoverError> {
         .build()
         .map_err(io("starting the runtime"))?;
     Notifier::from_environment().ready();
-    runtime.block_on(async { tokio::join!(ping(pings, &peers), watch(own, &peers)) });
+    runtime.block_on(async {
+        tokio::join!(ping(pings, &peers), watch(own, &peers), members::follow(&config.cluster, &peers))
+    });
     Ok(())
 }
 

@@ -1,7 +1,6 @@
 //! Renders the machine config into an nftables ruleset. `docs/ports.md` has the same rules for operators.
 
 use std::fmt::Write;
-use std::net::IpAddr;
 
 use machine_config::kubernetes::NetworkPlugin;
 use machine_config::link::Traffic;
@@ -33,7 +32,7 @@ pub(super) fn rules(config: &PlainConfig) -> String {
     let cluster = &config.cluster;
     let own = cluster.machines.iter().find(|machine| machine.name == config.header.machine);
     let has = |part| own.is_some_and(|machine| machine.parts.contains(&part));
-    let nodes = addresses(cluster.machines.iter().filter(|machine| machine.is_node()));
+    let nodes = nodes(cluster);
     let pods = cluster.pod_subnet.trunc();
     let from_pods = match cluster.kubernetes.network_plugin {
         // The lookup refuses pod addresses that come from outside the pod network.
@@ -107,13 +106,18 @@ fn is_behind_own_balancer(cluster: &Cluster) -> bool {
     cluster.with_part(Part::Lb).next().is_some() && !cluster.with_part(Part::ControlPlane).any(is_endpoint)
 }
 
+fn nodes(cluster: &Cluster) -> String {
+    let listed = cluster.machines.iter().filter(|machine| machine.is_node()).flat_map(Machine::addresses);
+    let listed = listed.filter(|address| !address.is_unspecified() && !cluster.is_for_workers(*address));
+    set(listed.map(|address| address.to_string()).chain(cluster.workers.iter().map(ToString::to_string)))
+}
+
 fn addresses<'a>(machines: impl Iterator<Item = &'a Machine>) -> String {
-    let addresses = machines.flat_map(|machine| {
-        let extra = machine.extra.iter().map(|extra| extra.address).filter(IpAddr::is_ipv4);
-        [machine.address.into()].into_iter().chain(extra)
-    });
-    let addresses: Vec<String> = addresses.map(|address| address.to_string()).collect();
-    format!("{{ {} }}", addresses.join(", "))
+    set(machines.flat_map(Machine::addresses))
+}
+
+fn set(elements: impl Iterator<Item = impl ToString>) -> String {
+    format!("{{ {} }}", elements.map(|element| element.to_string()).collect::<Vec<_>>().join(", "))
 }
 
 #[cfg(test)]
@@ -228,5 +232,14 @@ mod tests {
         let rules = own_rules(&single());
         let position = |text: &str| rules.iter().position(|rule| rule.contains(text)).unwrap();
         assert!(position("2382 } drop") < position("10.244.0.0/16"), "{rules:#?}");
+    }
+
+    #[test]
+    fn subnets_of_workers_count_as_nodes_and_do_not_reach_etcd() {
+        let mut config = single();
+        config.cluster.workers = vec!["10.77.0.128/25".parse().unwrap()];
+        let rules = own_rules(&config);
+        let admitted: Vec<_> = rules.iter().filter(|rule| rule.contains("/25")).collect();
+        assert_eq!(admitted, [&NODES.replace("10.77.0.21", "10.77.0.128/25")]);
     }
 }

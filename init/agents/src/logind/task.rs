@@ -14,7 +14,7 @@ use super::lock::Locks;
 use super::{bus, pods};
 use node_common::control::CONTROL;
 use node_common::control::client::{ControlError, Line};
-use node_common::control::message::{Answer, Request};
+use node_common::control::message::{Answer, Request, ShutdownKind};
 use node_common::files::{self, FileError};
 use node_common::notify::Notifier;
 use node_common::paths::LOGIND;
@@ -46,10 +46,10 @@ async fn serve() -> Result<(), LogindError> {
     let (pid1, shutdown) = wait_for_shutdown()?;
     Notifier::from_environment().ready();
     tokio::spawn(accept(listener, Arc::clone(&clients), locks.clone()));
-    if shutdown.await.is_err() {
+    let Ok(kind) = shutdown.await else {
         // PID 1 closed the connection and will restart this service.
         return Ok(());
-    }
+    };
     let clients: Vec<Connection> =
         std::mem::take(&mut *clients.lock().unwrap_or_else(PoisonError::into_inner));
     // Without a kubelet, nothing stops pods in order.
@@ -60,6 +60,9 @@ async fn serve() -> Result<(), LogindError> {
         }
     }
     let _ = tokio::task::spawn_blocking(move || pods::delete(&pods)).await;
+    if kind == ShutdownKind::PowerOff {
+        crate::member::sign_off().await;
+    }
     locks.all_released().await;
     tracing::info!("all locks are released");
     pid1.say(&Request::ReadyForShutdown).map_err(LogindError::Control)
@@ -86,7 +89,7 @@ async fn accept(listener: UnixListener, clients: Arc<Mutex<Vec<Connection>>>, lo
 }
 
 /// The receiver gets a message when the shutdown begins.
-fn wait_for_shutdown() -> Result<(Arc<Line>, oneshot::Receiver<()>), LogindError> {
+fn wait_for_shutdown() -> Result<(Arc<Line>, oneshot::Receiver<ShutdownKind>), LogindError> {
     let pid1 = Arc::new(Line::open(Path::new(CONTROL)).map_err(LogindError::Control)?);
     pid1.say(&Request::InhibitShutdown).map_err(LogindError::Control)?;
     let (sender, receiver) = oneshot::channel();
@@ -97,7 +100,7 @@ fn wait_for_shutdown() -> Result<(Arc<Line>, oneshot::Receiver<()>), LogindError
             if let Ok(Answer::ShutdownBegins(kind)) = listening.hear() {
                 tracing::info!(%kind, "the machine shuts down");
                 // The receiver is gone only if this process is exiting.
-                let _ = sender.send(());
+                let _ = sender.send(kind);
             }
         })
         .map_err(|source| LogindError::Io { doing: "starting a thread", source })?;

@@ -17,7 +17,7 @@ pub(super) fn files(config: &PlainConfig, resolvers: &[Ipv4Addr]) -> [(&'static 
     ]
 }
 
-/// Lists all machines, so that they resolve each other without DNS.
+/// Lists the machines of the config, so that they resolve each other without DNS.
 fn hosts(config: &PlainConfig) -> String {
     let mut text = "127.0.0.1 localhost\n::1 localhost\n".to_owned();
     for machine in &config.cluster.machines {

@@ -44,6 +44,10 @@ pub enum PlanError {
     OtherSubnet { subnet: Ipv4Net, configured: Ipv4Addr },
     #[error("DHCP assigned {0} with an invalid subnet mask")]
     Mask(Ipv4Addr),
+    #[error(
+        "DHCP assigned {0}, which is outside the pool's `subnet`: correct the server's range, or cluster.toml"
+    )]
+    OutsidePool(Ipv4Addr),
 }
 
 pub const DEFAULT_ROUTE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0);

@@ -1,6 +1,7 @@
 //! Applies the configuration and keeps it. Errors are reported and retried.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -138,8 +139,9 @@ impl Agent {
     }
 
     async fn lease(&mut self, hints: Hints) -> Result<Connection, NetworkAgentError> {
-        let wanted = self.config.network.address;
-        let mut search = Search::new(hints, Some(self.config.header.machine.as_str()), Some(wanted));
+        let wanted = Some(self.config.network.address).filter(|address| !address.is_unspecified());
+        let name = self.config.header.machine.clone();
+        let mut search = Search::new(hints, Some(name.as_str()), wanted);
         let mut nic = None;
         if self.config.network.is_plain() {
             self.arrange(&[]).await?;
@@ -157,7 +159,7 @@ impl Agent {
             let Ok((dhcp, lease)) = timeout(CARRIER_INTERVAL, search.lease(&self.links, report)).await else {
                 continue;
             };
-            match leased(&self.config.network, &lease) {
+            match self.adopt(lease.address)?.and_then(|()| leased(&self.config.network, &lease)) {
                 Ok(plan) => {
                     publish_lease(&lease, &plan)?;
                     return Ok(Connection {
@@ -169,6 +171,30 @@ impl Agent {
                 Err(error) => self.notifier.problem(&error.to_string()),
             }
             sleep(CARRIER_INTERVAL).await;
+        }
+    }
+
+    /// A member of a pool keeps its first address in the pool's subnets until the next boot.
+    fn adopt(&mut self, given: Ipv4Addr) -> Result<Result<(), PlanError>, FileError> {
+        let PlainConfig { header, network, cluster, .. } = &mut self.config;
+        if let Some(pool) =
+            cluster.pool_of(header.machine.as_str()).filter(|_| network.address.is_unspecified())
+        {
+            if !pool.has_address(given) {
+                return Ok(Err(PlanError::OutsidePool(given)));
+            }
+            files::replace(Path::new(paths::MEMBER_ADDRESS), given.to_string().as_bytes(), 0o644)?;
+            machine::add_leased_address(header, network, cluster);
+        }
+        Ok(Ok(()))
+    }
+
+    fn explain(&self, error: &PlanError) -> String {
+        match error {
+            PlanError::OtherAddress { given, configured } if self.config.header.pool.is_some() => {
+                format!("DHCP assigned {given}, but this member still uses {configured}: reboot it")
+            }
+            error => error.to_string(),
         }
     }
 
@@ -225,7 +251,7 @@ impl Agent {
                         }
                         None
                     }
-                    Err(error) => Some(error.to_string()),
+                    Err(error) => Some(self.explain(&error)),
                 },
                 Ok(Ok(Event::Refused { server })) => {
                     Some(format!("the DHCP server {server} does not extend the lease of {}", plan.address))
@@ -234,7 +260,7 @@ impl Agent {
                     Some(format!("the DHCP lease of {} has expired and no server renews it", plan.address))
                 }
                 Ok(Ok(Event::OtherAddress(given))) => {
-                    Some(PlanError::OtherAddress { given, configured: plan.address.addr() }.to_string())
+                    Some(self.explain(&PlanError::OtherAddress { given, configured: plan.address.addr() }))
                 }
                 Ok(Err(error)) => {
                     tracing::warn!(nic = nic.name, %error, "extending the DHCP lease");
@@ -316,7 +342,11 @@ impl Agent {
         if !has_address {
             return Ok(Err(problems.join("; ")));
         }
-        self.record.complete = Some((self.config.network.clone(), self.config.header.mac.clone()));
+        let mut signed = self.config.network.clone();
+        if self.config.header.pool.is_some() {
+            signed.address = Ipv4Addr::UNSPECIFIED;
+        }
+        self.record.complete = Some((signed, self.config.header.mac.clone()));
         self.record.write()?;
         Ok(Ok(problems))
     }

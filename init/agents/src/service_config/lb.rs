@@ -75,7 +75,7 @@ pub(super) fn render(config: &MachineConfig, lb: &LbConfig, out: &mut Rendered) 
     out.text(&ca, lb.kubernetes_ca.as_pem());
     // haproxy reads certificate and key from one file.
     let metrics = format!("{}/metrics.pem", paths::HAPROXY);
-    let pair = format!("{}\n{}", config.api.certificate.as_pem().trim_end(), config.api.key.as_pem());
+    let pair = format!("{}\n{}", config.api.pair().0.trim_end(), config.api.pair().1);
     out.secret(Group::ApiKeys, &metrics, pair);
     let mut text = CONFIG
         .replace("{port}", &config.cluster.endpoint.port.to_string())

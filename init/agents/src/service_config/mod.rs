@@ -125,8 +125,8 @@ pub(crate) fn render(config: &MachineConfig, kubelet: impl Into<KubeletState>, m
 fn node_api(api: &Api, out: &mut Rendered) {
     let directory = Path::new(paths::API);
     out.text(directory.join("ca.crt"), api.ca.as_pem());
-    out.text(directory.join("tls.crt"), api.certificate.as_pem());
-    out.secret(Group::ApiKeys, directory.join("tls.key"), api.key.as_pem());
+    out.text(directory.join("tls.crt"), api.pair().0);
+    out.secret(Group::ApiKeys, directory.join("tls.key"), api.pair().1);
 }
 
 /// Without arguments, log-forward is idle.

@@ -74,8 +74,10 @@ pub(super) fn render(config: &MachineConfig, node: &Node<'_>, state: KubeletStat
         let credentials = Credentials::Certificate { certificate: path.to_owned(), key: path.to_owned() };
         kubeconfig(&node.api, &ca, &credentials)
     };
+    let is_member = config.header.pool.is_some();
     let bootstrap = match identity {
         NodeIdentity::OfOldCa => with_pair(NODE_PAIR),
+        _ if is_member => with_pair(paths::MEMBER_PAIR),
         _ => kubeconfig(&node.api, &ca, &Credentials::Token(node.token.bearer())),
     };
     out.secret_json(Group::NodeKeys, kubernetes("bootstrap.conf"), &bootstrap);
@@ -89,7 +91,11 @@ pub(super) fn render(config: &MachineConfig, node: &Node<'_>, state: KubeletStat
     }
 
     out.args("wait-turn", &wait_turn(node));
-    out.args("wait-api", &wait_api(node, identity));
+    match is_member {
+        true => out.args("member", &[]),
+        false => out.off("member"),
+    }
+    out.args("wait-api", &wait_api(node, if is_member { NodeIdentity::Certificate } else { identity }));
     out.program(config, "kubelet", &kubelet_flags(config, &directory));
     match config.cluster.kubernetes.kube_proxy {
         Included(true) => {

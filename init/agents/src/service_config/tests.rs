@@ -494,7 +494,8 @@ fn services_that_the_config_does_not_use_are_off() {
         let off = overlays.filter(|file| Overlay::decode(&file.bytes).unwrap().off);
         off.map(|file| file.path.file_name().unwrap().to_string_lossy().into_owned()).collect::<Vec<_>>()
     };
-    assert_eq!(off(&config), ["debug", "kexec"]);
+    assert_eq!(off(&config), ["debug", "kexec", "member"]);
+    config.header.pool = "web".parse().ok();
     config.system.debug_until = Some(jiff::civil::date(2027, 1, 31));
     config.system.kexec = true;
     assert_eq!(off(&config), [""; 0]);
@@ -511,9 +512,15 @@ fn flannel_uses_the_port_of_the_config_and_older_machines_refuse_another_one() {
         serde_json::from_str::<serde_json::Value>(&file).unwrap()["Backend"]["Port"].as_u64()
     };
     let mut config = config(Part::Worker);
-    assert_eq!((port(&config), config.oldest_schema()), (Some(8472), 1));
+    assert_eq!(
+        (port(&config), machine_config::schema::oldest(&toml::Table::try_from(&config).unwrap())),
+        (Some(8472), 1)
+    );
     config.cluster.kubernetes.vxlan_port = 4790.try_into().unwrap();
-    assert_eq!((port(&config), config.oldest_schema()), (Some(4790), 4));
+    assert_eq!(
+        (port(&config), machine_config::schema::oldest(&toml::Table::try_from(&config).unwrap())),
+        (Some(4790), 4)
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ use image_format::boot_entries::{DIRECTORY, Tries};
 use image_format::fat::{Entry, Volume};
 use image_format::kernel_name::{KernelName, KernelState};
 use image_format::{Digest, bios, cmdline, uki};
+use machine_config::schema::Reader;
 
 use crate::storage::partition::Disk;
 
@@ -21,10 +22,8 @@ pub(super) struct Kernel {
     pub(super) root: Digest,
     pub(super) version: String,
     pub(super) is_signed: bool,
-    /// Whether its system reads configs with settings that it does not know. Those of the first release do not.
-    pub(super) ignores_settings: bool,
-    /// The newest schema of machine configs that the system reads.
-    pub(super) schema: i64,
+    /// The machine configs that its system reads.
+    pub(super) reader: Reader,
     entry: Entry,
 }
 
@@ -51,16 +50,16 @@ fn inspect<D: Read + Seek>(volume: &mut Volume<D>, entry: Entry) -> Option<Kerne
     let root = cmdline::root(text(".cmdline")?.trim_end_matches('\0')).ok()?;
     let os_release = text(".osrel")?;
     let version = os_release.lines().find_map(|line| line.strip_prefix(VERSION)).unwrap_or_default();
+    let schema = os_release.lines().find_map(|line| line.strip_prefix(uki::READS_SCHEMA)?.parse().ok());
     Some(Kernel {
         name,
         root,
         version: version.to_owned(),
         is_signed: uki::is_signed(&head),
-        ignores_settings: os_release.lines().any(|line| line == uki::IGNORES_SETTINGS),
-        schema: os_release
-            .lines()
-            .find_map(|line| line.strip_prefix(uki::READS_SCHEMA)?.parse().ok())
-            .unwrap_or(2),
+        reader: match os_release.lines().any(|line| line == uki::IGNORES_SETTINGS) {
+            true => Reader::UpToSchema(schema.unwrap_or(2)),
+            false => Reader::FirstRelease,
+        },
         entry,
     })
 }

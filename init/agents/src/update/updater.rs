@@ -13,7 +13,7 @@ use image_format::kernel_name::{KernelName, KernelState};
 use image_format::update::{Header, SignedHeader};
 use image_format::{Digest, cmdline, slot};
 use jiff::Timestamp;
-use machine_config::first_release::unknown_settings;
+use machine_config::schema;
 use node_api::reply::{MissingBlocks, UpdateName, Upgrade, UpgradePhase};
 use node_common::image::Image;
 use node_common::notify::Notifier;
@@ -294,10 +294,7 @@ impl Updater {
         let Kernels { running, other } = system.kernels()?;
         let old = other.filter(|other| other.name.state == KernelState::Good);
         let old = old.ok_or("there is no earlier version on the disk")?;
-        let config = config::stored()?;
-        let is_readable = old.ignores_settings
-            && config.get("schema").and_then(toml::Value::as_integer) <= Some(old.schema);
-        let unknown = if is_readable { BTreeSet::new() } else { unknown_settings(&config) };
+        let unknown = schema::refused_by(old.reader, &config::stored()?);
         if !unknown.is_empty() {
             let settings: Vec<&str> = unknown.iter().map(String::as_str).collect();
             return Err(format!(

@@ -63,9 +63,9 @@ impl Supervisor {
             {
                 self.execute(&order, now)
             }
-            // Only a reboot undoes some sysctls of a config.
+            // Only a reboot undoes some sysctls of a config, or gives a removed member a new Node.
             Request::Do(order @ Order::Shutdown { kind: ShutdownKind::Reboot, .. })
-                if self.is_service(client, CONFIG) =>
+                if self.is_service(client, CONFIG) || self.is_service(client, "member") =>
             {
                 self.execute(&order, now)
             }

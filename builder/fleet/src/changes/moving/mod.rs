@@ -62,11 +62,13 @@ impl Cluster<'_> {
     pub async fn plan_move(&mut self, options: &MoveOptions) -> Result<Move> {
         let configs = self.new_configs(false)?;
         self.refuse_other_changes(&configs)?;
+        self.refuse_stranded_members()?;
         options.at.keys().try_for_each(|name| self.target()?.find(name).map(drop))?;
         let running = self.locate(&options.at).await?;
         self.refuse_if_behind().await?;
         let mut wanted: BTreeMap<String, &MachineConfig> = BTreeMap::new();
         wanted.extend(self.current.values().chain(&configs).map(|it| (it.header.machine.to_string(), it)));
+        wanted.retain(|_, config| config.header.pool.is_none());
         let pairs = || running.iter().filter_map(|(name, old)| Some((old, *wanted.get(name)?)));
         let moves = || pairs().filter(|(old, new)| old.network.needs_reboot_for(&new.network).is_some());
         let change = |(old, new): (&PlainConfig, &MachineConfig)| {
@@ -141,6 +143,7 @@ impl Cluster<'_> {
             self.write_history(&configs)?;
             for config in configs {
                 directory::write_config(&self.directory, &config, &self.key)?;
+                config.header.pool.iter().for_each(|pool| self.announce_pool(pool));
                 self.current.insert(config.header.machine.clone(), config);
             }
             self.save_for_git()?;

@@ -13,6 +13,7 @@ use super::format::Description;
 
 /// The limit of the C library and of Kubernetes.
 const RESOLVERS_MAX: usize = 3;
+const MANY_MACHINES: usize = 20;
 
 /// Refuses addresses that no machine can use.
 pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
@@ -115,6 +116,11 @@ pub(super) fn hints(plan: &Plan) -> Vec<String> {
         if network.time_servers.is_empty() && (network.gateway.is_none() || network.resolvers.is_empty()) {
             hints.push("[network] has no `time-servers`: the machines' clocks will drift apart".to_owned());
         }
+    }
+    if network.workers.is_empty() && plan.machines.len() > MANY_MACHINES {
+        hints.push(
+            "[network] has no `workers`: each new worker changes the configs of all machines".to_owned(),
+        );
     }
     for mirror in plan.registries.iter().flat_map(|registry| &registry.mirrors) {
         let (url, path) = (mirror.as_str(), mirror.path().trim_end_matches('/'));

@@ -76,6 +76,7 @@ pub(super) fn networks(plan: &Description, errors: &mut Diagnostics<'_>) {
         errors.add(services_at, message);
     }
     let nodes = plan.machines.iter().filter(|machine| machine.is_node()).count();
+    let nodes = plan.pools.iter().map(|pool| pool.max).fold(nodes, usize::saturating_add);
     let prefix = node_pod_prefix(*pods);
     let room = prefix.checked_sub(pods.prefix_len()).map_or(0, |bits| 1_usize << bits.min(31));
     if nodes > room {
@@ -116,11 +117,14 @@ pub(super) fn machines(plan: &Description, errors: &mut Diagnostics<'_>) {
 
 /// Replaces each selector by one that machines know.
 pub(super) fn disks(plan: &mut Description, errors: &mut Diagnostics<'_>) {
-    for (n, machine) in plan.machines.iter_mut().enumerate() {
-        let Some(selector) = &mut machine.disk else { continue };
+    let machines =
+        plan.machines.iter_mut().enumerate().map(|(n, it)| (format!("machine.{n}.disk"), &mut it.disk));
+    let pools = plan.pools.iter_mut().enumerate().map(|(n, it)| (format!("pool.{n}.disk"), &mut it.disk));
+    for (at, disk) in machines.chain(pools) {
+        let Some(selector) = disk else { continue };
         match disk::selector(selector) {
             Ok(known) => *selector = known,
-            Err(problem) => errors.add(&format!("machine.{n}.disk"), problem),
+            Err(problem) => errors.add(&at, problem),
         }
     }
 }
@@ -173,21 +177,26 @@ pub(super) fn roles(plan: &Description, errors: &mut Diagnostics<'_>) {
 }
 
 pub(super) fn labels(plan: &Description, errors: &mut Diagnostics<'_>) {
-    for (n, machine) in plan.machines.iter().enumerate() {
-        let PlannedMachine { name, zone, labels, taints, .. } = machine;
+    let machines = plan.machines.iter().enumerate().map(|(n, it)| (format!("machine.{n}"), it.clone()));
+    let pools = plan.pools.iter().enumerate().map(|(n, it)| (format!("pool.{n}"), it.template()));
+    for (at, machine) in machines.chain(pools) {
+        let PlannedMachine { name, zone, labels, taints, .. } = &machine;
         if !machine.is_node() && (zone.is_some() || !labels.is_empty() || !taints.is_empty()) {
-            errors.add(&role_of(n), format!("machine {name} has no Node for a zone, labels or taints"));
+            errors.add(
+                &format!("{at}.role"),
+                format!("machine {name} has no Node for a zone, labels or taints"),
+            );
         }
         for key in labels.keys().filter(|key| !node_label::is_key(key)) {
             let message = format!("{key:?} is not a label such as \"disk\" or \"example.com/disk\"");
-            errors.add(&format!("machine.{n}.labels"), message);
+            errors.add(&format!("{at}.labels"), message);
         }
         let labels = labels.values().map(|value| ("labels", value));
         for (key, value) in labels.chain(zone.iter().map(|zone| ("zone", zone))) {
             if !node_label::is_value(value) {
                 let message =
                     format!("{value:?} is not a label's value: at most 63 letters, digits, '-', '_' and '.'");
-                errors.add(&format!("machine.{n}.{key}"), message);
+                errors.add(&format!("{at}.{key}"), message);
             }
         }
     }

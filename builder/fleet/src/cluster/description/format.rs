@@ -23,6 +23,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
 use super::files::Files;
+use super::pools::PlannedPool;
 use super::programs::{Config, Flags};
 
 #[derive(Deserialize, JsonSchema)]
@@ -41,6 +42,10 @@ pub(super) struct Description {
     #[serde(rename = "machine", default)]
     #[schemars(!default)]
     pub(super) machines: Vec<PlannedMachine>,
+    /// Any number of equal workers with one config, and addresses from DHCP. [pools.md](pools.md) explains them.
+    #[serde(rename = "pool", default)]
+    #[schemars(!default)]
+    pub(super) pools: Vec<PlannedPool>,
     /// Settings of the machines' operating system. [settings.md](settings.md#kernel) explains them.
     #[serde(default)]
     pub(super) system: System,
@@ -109,6 +114,11 @@ pub struct Network {
     #[serde(deserialize_with = "subnet")]
     #[schemars(with = "String", example = &"10.77.0.0/24")]
     pub machines: Ipv4Net,
+    /// Subnets that only workers use. [Their configs stay small](pools.md#many-listed-workers), and nodes accept packets from all
+    /// these addresses.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>", example = ["10.77.0.32/27"])]
+    pub workers: Vec<Ipv4Net>,
     /// The router. Without one, machines reach only their own network.
     #[schemars(example = &"10.77.0.1")]
     pub gateway: Option<Ipv4Addr>,
@@ -277,7 +287,7 @@ pub struct PlannedMachine {
     /// Rehearsed failures of older descriptions. `slipway lab fault` has replaced them.
     #[serde(rename = "drill")]
     #[schemars(skip)]
-    _drills: Option<IgnoredAny>,
+    pub(super) _drills: Option<IgnoredAny>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]

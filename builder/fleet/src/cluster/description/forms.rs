@@ -97,8 +97,11 @@ fn expand(document: &mut DeTable<'_>) {
     {
         *until = DeValue::String(date.to_string().into());
     }
-    let Some(DeValue::Array(machines)) = document.get_mut("machine").map(Spanned::get_mut) else { return };
-    for machine in machines.iter_mut() {
+    let lists = document.iter_mut().filter_map(|(key, value)| match value.get_mut() {
+        DeValue::Array(list) if matches!(key.get_ref().as_ref(), "machine" | "pool") => Some(list),
+        _ => None,
+    });
+    for machine in lists.flat_map(|list| list.iter_mut()) {
         let DeValue::Table(machine) = machine.get_mut() else { continue };
         if let Some(disk) = machine.get_mut("disk") {
             table("path", disk);

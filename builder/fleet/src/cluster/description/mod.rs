@@ -9,6 +9,7 @@ mod explain;
 mod files;
 mod format;
 mod forms;
+mod pools;
 mod programs;
 #[cfg(test)]
 mod reference;
@@ -26,12 +27,13 @@ use machine_config::programs::Programs;
 use machine_config::proxy::Proxy;
 use machine_config::registry::Registries;
 use machine_config::system::System;
-use machine_config::{ClusterName, Part};
+use machine_config::{ClusterName, MachineName, Part};
 
 pub(super) use checks::is_whole;
 pub use diagnostics::{Issue, PlanError};
 pub use files::Files;
 pub use format::{Etcd, Lifetimes, Network, PlannedAddressing, PlannedMachine};
+pub use pools::PlannedPool;
 
 use super::manifests::ManifestFile;
 use diagnostics::Diagnostics;
@@ -48,6 +50,7 @@ pub struct Plan {
     pub network: Network,
     pub system: System,
     pub machines: Vec<PlannedMachine>,
+    pub pools: Vec<PlannedPool>,
     pub lifetimes: Lifetimes,
     pub etcd: Etcd,
     pub kubernetes: Kubernetes,
@@ -80,6 +83,7 @@ impl Plan {
         checks::certificates(&description, &mut errors);
         checks::machines(&description, &mut errors);
         checks::roles(&description, &mut errors);
+        pools::check(&description, &catalog.roles, &mut errors);
         checks::labels(&description, &mut errors);
         checks::wipes(&description, &mut errors);
         checks::etcd(&description, &mut errors);
@@ -98,6 +102,7 @@ impl Plan {
             network,
             system,
             mut machines,
+            pools,
             lifetimes,
             etcd,
             kubernetes,
@@ -120,6 +125,7 @@ impl Plan {
             network,
             system,
             machines,
+            pools,
             lifetimes,
             etcd,
             kubernetes,
@@ -146,6 +152,27 @@ impl Plan {
     /// Advice about settings that are legal, but often a mistake.
     pub fn hints(&self) -> Vec<String> {
         addresses::hints(self)
+    }
+
+    /// Whether a machine or a pool has this name.
+    pub fn has(&self, name: &MachineName) -> bool {
+        self.machines.iter().any(|machine| machine.name == *name) || self.pool(name.as_str()).is_some()
+    }
+
+    pub fn pool(&self, name: &str) -> Option<&PlannedPool> {
+        self.pools.iter().find(|pool| pool.name.as_str() == name)
+    }
+
+    /// All that get a config: the machines, and then a template for each pool.
+    pub fn recipients(&self) -> impl Iterator<Item = PlannedMachine> {
+        self.machines.iter().cloned().chain(self.pools.iter().map(PlannedPool::template))
+    }
+
+    /// The address of a machine, or the subnets of a pool.
+    pub fn place_of(&self, recipient: &PlannedMachine) -> String {
+        let subnets =
+            |pool: &PlannedPool| pool.subnets.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        self.pool(recipient.name.as_str()).map_or(recipient.address.to_string(), subnets)
     }
 
     pub fn with_part(&self, part: Part) -> impl Iterator<Item = &PlannedMachine> {

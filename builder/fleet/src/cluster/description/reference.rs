@@ -63,6 +63,8 @@ role = "stacked"
 address = "10.77.0.11"
 addresses = { storage = "10.78.0.11" }
 "#;
+/// Only for its own keys, because a pool rules out some settings of networks.
+const POOL: &str = "pool = [{ name = 'web', role = 'worker', subnet = '10.77.0.128/26', max = 5 }]";
 
 struct Section {
     /// Such as `etcd.snapshot-store`. Empty for the top of the file.
@@ -238,7 +240,8 @@ fn each_example_of_the_reference_works() {
     complete.insert("addons".to_owned(), addons.into());
     for Section { path, keys, .. } in sections() {
         for Key { name, example, .. } in keys {
-            let mut description = toml::Value::Table(complete.clone());
+            let pool = POOL.parse::<toml::Table>().unwrap().into_iter().filter(|_| path == "pool");
+            let mut description = toml::Value::Table(complete.clone().into_iter().chain(pool).collect());
             let mut section = &mut description;
             for part in path.split('.').filter(|part| !part.is_empty()) {
                 let table = section.as_table_mut().unwrap();

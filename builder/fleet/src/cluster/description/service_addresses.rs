@@ -27,6 +27,12 @@ pub(super) fn check(
             )
         });
     let mut taken = Vec::from(subnets);
+    for pool in &plan.pools {
+        let owner = format!("the subnet of pool {}", pool.name);
+        taken.extend(
+            pool.subnets.iter().map(|it| (it.network().into(), it.broadcast().into(), owner.clone())),
+        );
+    }
     for range in ranges.into_iter().flatten().filter_map(toml::Value::as_str) {
         let Some((first, last)) = ends(range) else {
             let message = format!("{range:?} is not a range such as 10.0.0.240-10.0.0.250 or 10.0.0.240/28");

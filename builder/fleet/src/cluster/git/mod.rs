@@ -122,7 +122,7 @@ pub fn unpack(directory: &Path, catalog: &Catalog) -> Result<()> {
     }
     write_admin(directory, &plan, &secrets, Timestamp::now())?;
     let mut leaving = directory::read_any_configs(directory)?;
-    leaving.retain(|name, _| plan.machines.iter().all(|machine| machine.name != *name));
+    leaving.retain(|name, _| !plan.has(name));
     write_inventory(directory, &Inventory::of(&plan).with(leaving.into_values()))?;
     write_stamp(directory)
 }

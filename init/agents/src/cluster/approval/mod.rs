@@ -1,7 +1,7 @@
 //! Decides which kubelet certificates are approved. Pure.
 //!
 //! A request is approved only if the requester, the subject, all names and all addresses belong to one machine in the
-//! config's inventory. Others stay pending, and an administrator may approve them by hand. The approver in the
+//! config's inventory. Members of pools count by the roster. Others stay pending, and an administrator may approve them by hand. The approver in the
 //! controller manager has no permission to approve: it lets any token claim any node name.
 
 mod objects;
@@ -20,11 +20,15 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use trust::pki::{Leaf, Request, Usage};
 
+use super::pools::admission::Claim;
+use super::pools::{Roster, SIGNER};
 pub(super) use objects::Table;
 use objects::{Csr, CsrSpec, Lease};
 
 /// Lifetime of a node's certificates. The kubelet renews them.
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Of the certificate with which a member's kubelet requests its own.
+const JOIN_LIFETIME: Duration = Duration::from_hours(48);
 /// The group of nodes, which is also the organization in their certificates.
 const NODES: &str = "system:nodes";
 /// The group of clients with a bootstrap token.
@@ -62,6 +66,12 @@ pub(super) enum Decision {
     /// The request has been decided before, or is for another signer.
     Ignore,
     Approve(Box<Approval>),
+    /// A machine asks to join a pool.
+    Join {
+        claim: Claim,
+        user: String,
+        approval: Box<Approval>,
+    },
     LeavePending(DenialReason),
 }
 
@@ -85,6 +95,10 @@ pub(super) enum DenialReason {
     NotANode(String),
     #[error("{0:?} is not a machine of this cluster that runs pods")]
     UnknownMachine(String),
+    #[error("{0} is not a member of its pool with this address")]
+    NoMember(String),
+    #[error("it needs one address, and the name of its own key")]
+    FalseClaim,
     #[error("the bootstrap token of {user:?} does not belong to {machine}")]
     ForeignToken { user: String, machine: MachineName },
     #[error("{0} is still running with a certificate of its own")]
@@ -113,6 +127,7 @@ pub(super) enum DenialReason {
 pub(super) fn decide(
     cluster: &Cluster,
     tokens: &BTreeMap<MachineName, BootstrapToken>,
+    roster: &Roster,
     object: &Value,
 ) -> Decision {
     let csr = match Csr::deserialize(object) {
@@ -120,10 +135,13 @@ pub(super) fn decide(
         Err(error) => return Decision::LeavePending(DenialReason::Unreadable(error.to_string())),
     };
     match Kind::ALL.into_iter().find(|kind| kind.signer() == csr.spec.signer_name) {
-        Some(kind) if !csr.is_decided() => match approve(cluster, tokens, object, &csr.spec, kind) {
+        Some(kind) if !csr.is_decided() => match approve(cluster, tokens, roster, object, &csr.spec, kind) {
             Ok(approval) => Decision::Approve(Box::new(approval)),
             Err(reason) => Decision::LeavePending(reason),
         },
+        None if csr.spec.signer_name == SIGNER && !csr.is_decided() => {
+            join(object, csr.spec).unwrap_or_else(Decision::LeavePending)
+        }
         _ => Decision::Ignore,
     }
 }
@@ -131,26 +149,27 @@ pub(super) fn decide(
 fn approve(
     cluster: &Cluster,
     tokens: &BTreeMap<MachineName, BootstrapToken>,
+    roster: &Roster,
     object: &Value,
     spec: &CsrSpec,
     kind: Kind,
 ) -> Result<Approval, DenialReason> {
     check_usages(&spec.usages, kind)?;
-    let unreadable = |why: String| DenialReason::Unreadable(why);
-    let pem = STANDARD.decode(&spec.request).map_err(|error| unreadable(error.to_string()))?;
-    let request = Request::from_pem(&pem).map_err(|error| unreadable(error.to_string()))?;
+    let (pem, request) = read(spec)?;
     let name = node_of(&request)?;
-    let machine = cluster
-        .machines
-        .iter()
-        .find(|machine| machine.name.as_str() == name && machine.is_node())
-        .ok_or_else(|| DenialReason::UnknownMachine(name.to_owned()))?;
+    let unknown = || DenialReason::UnknownMachine(name.to_owned());
+    let machine = name.parse().ok().and_then(|name| cluster.machine_or_member(&name));
+    let machine = &mut machine.filter(Machine::is_node).ok_or_else(unknown)?;
     let is_joining = check_requester(&spec.username, &spec.groups, machine, tokens, kind)?;
+    if cluster.pool_of(name).is_some() {
+        let address = roster.address(name).filter(|own| request.addresses.iter().all(|asked| asked == own));
+        machine.address = address.ok_or_else(|| DenialReason::NoMember(name.to_owned()))?;
+    }
     check_names(&request, machine, kind)?;
     let asked = spec.expiration_seconds.map(Duration::from_secs);
     Ok(Approval {
         object: with_approval(object),
-        request: String::from_utf8(pem).map_err(|error| unreadable(error.to_string()))?,
+        request: pem,
         leaf: Leaf {
             common_name: node_user(machine),
             organization: Some(NODES.to_owned()),
@@ -164,6 +183,33 @@ fn approve(
         lifetime: asked.map_or(LIFETIME, |asked| asked.min(LIFETIME)),
         joining: is_joining.then(|| machine.name.clone()),
     })
+}
+
+fn join(object: &Value, spec: CsrSpec) -> Result<Decision, DenialReason> {
+    let (pem, request) = read(&spec)?;
+    let claim = Claim::of(&request).ok_or(DenialReason::FalseClaim)?;
+    let leaf = Leaf {
+        common_name: format!("system:node:{}", claim.name),
+        organization: Some(NODES.to_owned()),
+        dns_names: Vec::new(),
+        addresses: Vec::new(),
+        usage: Usage::Client,
+    };
+    let approval = Approval {
+        object: with_approval(object),
+        request: pem,
+        leaf,
+        lifetime: JOIN_LIFETIME,
+        joining: None,
+    };
+    Ok(Decision::Join { claim, user: spec.username, approval: Box::new(approval) })
+}
+
+fn read(spec: &CsrSpec) -> Result<(String, Request), DenialReason> {
+    let unreadable = |why: String| DenialReason::Unreadable(why);
+    let pem = STANDARD.decode(&spec.request).map_err(|error| unreadable(error.to_string()))?;
+    let request = Request::from_pem(&pem).map_err(|error| unreadable(error.to_string()))?;
+    Ok((String::from_utf8(pem).map_err(|error| unreadable(error.to_string()))?, request))
 }
 
 fn node_user(machine: &Machine) -> String {

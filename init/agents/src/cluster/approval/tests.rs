@@ -16,7 +16,7 @@ fn cluster() -> Cluster {
 
 fn decision(cluster: &Cluster, csr: &Value) -> Decision {
     let plane = config(Part::ControlPlane).parts.control_plane.unwrap();
-    decide(cluster, &plane.node_tokens, csr)
+    decide(cluster, &plane.node_tokens, &Roster::default(), csr)
 }
 
 /// w1 requests its serving certificate.
@@ -255,7 +255,7 @@ fn request() -> Request {
         organizations: vec!["system:nodes".to_owned()],
         dns_names: vec!["w1".to_owned()],
         addresses: vec!["10.77.0.21".parse().unwrap()],
-        other_names: 0,
+        ..Request::default()
     }
 }
 

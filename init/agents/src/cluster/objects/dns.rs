@@ -125,7 +125,8 @@ fn service(config: &MachineConfig) -> Value {
 }
 
 fn deployment(config: &MachineConfig, meta: &Value) -> Value {
-    let replicas = config.cluster.with_part(Part::Worker).count().clamp(1, 2);
+    let members: usize = config.cluster.pools.iter().map(|pool| pool.max).sum();
+    let replicas = (config.cluster.with_part(Part::Worker).count() + members).clamp(1, 2);
     json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",

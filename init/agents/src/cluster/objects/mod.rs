@@ -40,6 +40,9 @@ impl Object {
 /// Returns all objects. The cluster's DNS forwards other names to `resolvers`.
 pub(super) fn all(config: &MachineConfig, plane: &ControlPlaneConfig, resolvers: &[Ipv4Addr]) -> Vec<Object> {
     let mut objects = rights::for_joining();
+    if !config.cluster.pools.is_empty() {
+        objects.extend(rights::for_pools());
+    }
     objects.extend(token::objects(config, plane));
     objects.extend(rights::for_members());
     objects.extend(dns::objects(config, resolvers));

@@ -52,22 +52,30 @@ pub(super) fn for_upgraders() -> Vec<Object> {
     let leases = |verbs: &[&str]| json!({ "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs });
     let mut lock = leases(&["get", "patch"]);
     lock["resourceNames"] = json!(["slipway-upgrade"]);
-    let in_kube_system = |kind: &str, mut body: Value| {
+    let mut objects = vec![role(NAME, &drain), binding(NAME, NAME, &Subject::Group(NAME))];
+    objects.extend(in_kube_system(NAME, NAME, &[lock, leases(&["create"])]));
+    objects
+}
+
+/// A member checks its own entry in the roster.
+pub(super) fn for_pools() -> [Object; 2] {
+    let roster = machine_config::pool::ROSTER.rsplit('/').next();
+    let read = json!({ "apiGroups": [""], "resources": ["configmaps"], "resourceNames": [roster], "verbs": ["get"] });
+    in_kube_system("slipway:members", "system:nodes", &[read])
+}
+
+/// A Role, and its binding to a group.
+fn in_kube_system(name: &str, group: &str, rules: &[Value]) -> [Object; 2] {
+    let bound = json!({
+        "roleRef": { "apiGroup": GROUP, "kind": "Role", "name": name },
+        "subjects": [{ "apiGroup": GROUP, "kind": "Group", "name": group }],
+    });
+    [("Role", json!({ "rules": rules })), ("RoleBinding", bound)].map(|(kind, mut body)| {
         body["apiVersion"] = json!(format!("{GROUP}/v1"));
         body["kind"] = json!(kind);
-        body["metadata"] = json!({ "name": NAME, "namespace": "kube-system" });
+        body["metadata"] = json!({ "name": name, "namespace": "kube-system" });
         object(&format!("/apis/{GROUP}/v1/namespaces/kube-system/{}s", kind.to_lowercase()), body)
-    };
-    let bound = json!({
-        "roleRef": { "apiGroup": GROUP, "kind": "Role", "name": NAME },
-        "subjects": [{ "apiGroup": GROUP, "kind": "Group", "name": NAME }],
-    });
-    vec![
-        role(NAME, &drain),
-        binding(NAME, NAME, &Subject::Group(NAME)),
-        in_kube_system("Role", json!({ "rules": [lock, leases(&["create"])] })),
-        in_kube_system("RoleBinding", bound),
-    ]
+    })
 }
 
 /// Flannel needs the addresses of all nodes; by default a node may read only its own Node object.

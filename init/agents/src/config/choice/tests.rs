@@ -3,7 +3,7 @@ use std::path::Path;
 
 use jiff::SignedDuration;
 use machine_config::admission::Binding;
-use machine_config::{Part, first_release};
+use machine_config::{Part, schema};
 use trust::signing::{SigningKey, new_keys};
 
 use super::*;
@@ -135,7 +135,7 @@ fn schema_errors_are_reported_on_one_line() {
     let mistyped = text.replacen("serial = 1", "serial = \"one\"", 1);
     let mistyped = s.refusal(s.seal_text(&mistyped), &new_worker()).to_string();
     assert!(mistyped.contains("invalid type") && !mistyped.contains('\n'), "{mistyped}");
-    let newer = s.refusal(s.seal_text(&text.replacen("schema = 4", "schema = 9", 1)), &new_worker());
+    let newer = s.refusal(s.seal_text(&text.replacen("schema = 5", "schema = 9", 1)), &new_worker());
     assert!(newer.to_string().starts_with("schema 9 is too new"), "{newer}");
 }
 
@@ -286,11 +286,11 @@ fn configs_of_every_release_are_accepted_with_all_their_settings() {
             continue;
         }
         let mut config = toml::Table::try_from(&config).unwrap();
-        assert_eq!(first_release::unknown_settings(&config), [].into());
+        assert_eq!(schema::refused_by(schema::Reader::FirstRelease, &config), [].into());
         config.insert("wipe".to_owned(), true.into());
         config["cluster"].as_table_mut().unwrap().insert("kubernetes".to_owned(), toml::Table::new().into());
         let unknown = ["cluster.kubernetes", "wipe"].map(str::to_owned);
-        assert_eq!(first_release::unknown_settings(&config), unknown.into());
+        assert_eq!(schema::refused_by(schema::Reader::FirstRelease, &config), unknown.into());
     }
 }
 

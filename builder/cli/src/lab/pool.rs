@@ -1,0 +1,118 @@
+//! `slipway lab pool`: boots and removes the machines of a pool. The lab calls them `POOL-1`, `POOL-2` and so on.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use fleet::cluster::description::PlannedMachine;
+use fleet::cluster::{Plan, directory};
+use ipnet::Ipv4Net;
+use lab::{LabDir, MachineOrder, MachineSpec};
+use progress::{Amount, Outcome};
+use serde_json::json;
+
+use super::record::UpRecord;
+use super::{MachineName, config_disk, find_lab, labs, machine, setup, status};
+use crate::Context;
+
+/// Each has a port of the switch, also while it is not in use.
+const MACHINES_MAX: usize = 32;
+const POLL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Pool name, with its lab if several run
+    #[arg(value_name = "[LAB/]POOL")]
+    pool: MachineName,
+    /// Number of machines. Those above it shut down and lose their disks
+    count: usize,
+    /// Return without waiting for new machines, for example if they need approval
+    #[arg(long)]
+    no_wait: bool,
+    /// Fail if new machines are not up after this time
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    timeout: u64,
+}
+
+/// The machines that a lab can add. Each pool has one more than its `max`, to try what happens then.
+pub(super) fn spares(plan: &Plan, reserved: &[Ipv4Addr]) -> Result<Vec<PlannedMachine>> {
+    let mut taken: BTreeSet<Ipv4Addr> = plan.machines.iter().map(|machine| machine.address).collect();
+    taken.extend(
+        plan.network.machine_subnets().filter_map(|subnet| subnet.gateway).chain(reserved.iter().copied()),
+    );
+    let mut spares = Vec::new();
+    for pool in &plan.pools {
+        let free = |subnet: &Ipv4Net| subnet.hosts().find(|address| taken.insert(*address));
+        let addresses = pool.subnets.iter().cycle().take(MACHINES_MAX.min(pool.max + 1)).filter_map(free);
+        for (number, address) in (1..).zip(addresses) {
+            spares.push(pool.machine(format!("{}-{number}", pool.name).parse()?, address));
+        }
+    }
+    Ok(spares)
+}
+
+pub(super) fn pool_of(spare: &MachineSpec) -> &str {
+    spare.name.rsplit_once('-').unwrap_or_default().0
+}
+
+pub fn run(args: &Args, context: &Context) -> Result<()> {
+    let (labs, pool) = (labs()?, &args.pool.machine);
+    let lab = find_lab(&labs, args.pool.lab.as_ref())?;
+    let (dir, mut client) = (labs.dir(&lab), labs.open(&lab)?);
+    let mut spec = dir.read_spec()?;
+    let all: Vec<MachineSpec> = spec.spares.iter().filter(|it| pool_of(it) == pool).cloned().collect();
+    ensure!(!all.is_empty(), "the cluster of lab {lab} had no [[pool]] named {pool} at slipway lab up");
+    let Some((wanted, surplus)) = all.split_at_checked(args.count) else {
+        bail!("lab {lab} has room for {} machines in pool {pool}", all.len());
+    };
+    let leaving: Vec<&str> =
+        surplus.iter().filter(|it| spec.machines.contains(it)).map(|it| it.name.as_str()).collect();
+    machine::stop_all(&mut client, &leaving)?;
+    spec.machines.retain(|it| !surplus.contains(it));
+    dir.write_spec(&spec)?;
+    let config = directory::config_path(&UpRecord::read(&dir)?.cluster, &pool.parse()?);
+    let new: Vec<&MachineSpec> = wanted.iter().filter(|it| !spec.machines.contains(it)).collect();
+    for machine in &new {
+        let envelope = fs::read(&config).with_context(|| format!("reading {}", config.display()))?;
+        config_disk::write(&dir.machine(&machine.name).join(setup::CONFIG_DISK), &envelope)?;
+        client.replace_disks(&machine.name)?;
+        client.forward(SocketAddrV4::new(machine.address, node_api::PORT))?;
+        spec.machines.push((*machine).clone());
+        dir.write_spec(&spec)?;
+        client.order(&machine.name, MachineOrder::Start, None)?;
+    }
+    if !args.no_wait {
+        wait_until_up(&dir, &new, Duration::from_secs(args.timeout), context)?;
+    }
+    let names: Vec<&str> = wanted.iter().map(|machine| machine.name.as_str()).collect();
+    match context.json {
+        true => println!("{}", json!({ "pool": pool, "machines": names })),
+        false => {
+            println!("pool {pool}: {} added, {} removed, {} in all", new.len(), leaving.len(), names.len())
+        }
+    }
+    Ok(())
+}
+
+fn wait_until_up(
+    dir: &LabDir,
+    machines: &[&MachineSpec],
+    timeout: Duration,
+    context: &Context,
+) -> Result<()> {
+    let (task, started) = (context.progress.task("boot", "members", Amount::Unknown), Instant::now());
+    loop {
+        // Before, the console ends with the boot of the last machine with this name.
+        thread::sleep(POLL);
+        let mut logs = status::boot_logs(dir)?.into_iter();
+        let late = logs.find(|(name, log)| log.up.is_none() && machines.iter().any(|it| it.name == *name));
+        let Some((name, log)) = late else { break };
+        let state = format!("{name}: {}", log.problem.clone().unwrap_or_else(|| status::services(&log)));
+        ensure!(started.elapsed() < timeout, "not up after {} s: {state}", timeout.as_secs());
+        task.message(&state);
+    }
+    task.finish(Outcome::Done(String::new()));
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! An operator's changes of the members of pools.
+
+use std::collections::BTreeSet;
+use std::slice;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use hyper::StatusCode;
+use jiff::{SignedDuration, Timestamp};
+use machine_config::machine::Header;
+use machine_config::pool::ROSTER;
+use node_api::Verb;
+use node_api::reply::{MemberState, Version};
+use node_api::volume::Volume;
+use serde_json::json;
+
+use crate::changes::shut_down;
+use crate::kubernetes::Kubernetes;
+use crate::kubernetes::objects::List;
+use crate::node::Pools;
+use crate::rollout::Fleet;
+use crate::rollout::fleet::ask;
+use crate::wait;
+
+/// The last member at an address may need 40 s to count as stopped.
+const LISTED_WITHIN: Duration = Duration::from_secs(120);
+const WARN_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
+
+/// Lets a waiting machine join, and returns when it has.
+pub async fn approve(pools: &Pools, api: &Kubernetes, name: &str) -> Result<()> {
+    let list = pools.ask().await?;
+    if list.members.iter().all(|member| member.name != name) {
+        let applicant = list.waiting.iter().find(|applicant| applicant.name == name);
+        let applicant =
+            applicant.with_context(|| format!("{name} does not ask to join: see slipway pool list"))?;
+        ensure!(applicant.needs_approval, "{name} cannot join: {}", applicant.reason);
+        let (collection, roster) = ROSTER.rsplit_once('/').unwrap_or_default();
+        let entry = json!({ "metadata": { "name": roster }, "data": { name: "" } });
+        match api.merge(ROSTER, &entry).await {
+            Err(error) if error.has_status(StatusCode::NOT_FOUND) => api.create(collection, &entry).await?,
+            outcome => outcome?,
+        };
+    }
+    wait::until(LISTED_WITHIN, async || {
+        let has_joined = pools.ask().await?.members.iter().any(|it| it.name == name && it.address.is_some());
+        ensure!(has_joined, "{name} is approved, but has not joined: see slipway pool list, and its console");
+        Ok(())
+    })
+    .await
+}
+
+/// Refuses unknown members. Unless `is_forced`, it also refuses those with local volumes.
+pub async fn check_removal(pools: &Pools, api: &Kubernetes, names: &[String], is_forced: bool) -> Result<()> {
+    let volumes: List<Volume> = api.read(Volume::LIST).await?;
+    let with_data: BTreeSet<&str> = volumes.items.iter().flat_map(Volume::places).collect();
+    for name in names {
+        ensure!(pools.members().any(|it| it.name == *name), "{name} is no member: see slipway pool list");
+        ensure!(
+            is_forced || !with_data.contains(name.as_str()),
+            "{name} has local volumes: move their data and delete their claims, or add --force"
+        );
+    }
+    Ok(())
+}
+
+/// A running member is drained and shut down first, because it would join again.
+pub async fn remove(
+    fleet: &Fleet,
+    pools: &Pools,
+    api: &Kubernetes,
+    name: &str,
+    is_forced: bool,
+) -> Result<()> {
+    let stop = async {
+        let Ok(machine) = fleet.target.find(name) else { return Ok(()) };
+        if let Err(error) = ask::<Version>(&fleet.target, machine, Verb::Version).await {
+            let is_active = pools.members().any(|it| it.name == name && it.state == MemberState::Active);
+            return if is_active {
+                Err(error.context("its kubelet has reported in the last minute"))
+            } else {
+                Ok(())
+            };
+        }
+        if !is_forced {
+            fleet.make_way(slice::from_ref(machine)).await?;
+        }
+        shut_down(&fleet.target, machine, false).await
+    };
+    let removal = async {
+        match stop.await {
+            Ok(()) => {}
+            Err(error) if is_forced => fleet.progress.note(&format!("{name} may still run: {error:#}")),
+            Err(error) => bail!("shutting {name} down: {error:#}. With --force, it is removed anyway"),
+        }
+        forget(api, name).await
+    };
+    fleet.locked(&[], removal).await?;
+    wait::until(LISTED_WITHIN, async || {
+        ensure!(pools.ask().await?.members.iter().all(|it| it.name != name), "{name} has joined again");
+        Ok(())
+    })
+    .await
+}
+
+pub(crate) async fn forget(api: &Kubernetes, member: &str) -> Result<()> {
+    api.delete(&format!("/api/v1/nodes/{member}")).await?;
+    api.merge(ROSTER, &json!({ "data": { member: null } })).await?;
+    Ok(())
+}
+
+/// For the last month of a pool's config, or the last third of a short life.
+pub fn expiry_warning(Header { machine, issued, expires, .. }: &Header, now: Timestamp) -> Option<String> {
+    (expires.duration_since(now) < WARN_BEFORE.min(expires.duration_since(*issued) / 3)).then(|| {
+        format!("pool {machine} gets no new members after {expires}: run slipway cluster renew, and boot them with the new config")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Secrets, description, examples, issue};
+
+    #[test]
+    fn the_warning_begins_a_month_before_a_config_expires() {
+        let (plan, now) = (description::parse_shipped(examples::POOL).unwrap(), Timestamp::now());
+        let config =
+            issue::configs(&plan, &Secrets::generate(&plan, now).unwrap(), 1, now).unwrap().pop().unwrap();
+        let warns =
+            |day: i64| expiry_warning(&config.header, now + SignedDuration::from_hours(24 * day)).is_some();
+        assert_eq!([0, 334, 336, 400].map(warns), [false, false, true, true]);
+    }
+}
