@@ -19,6 +19,7 @@ jobs:
           - bad-upgrades
           - boot
           - changes
+          - clouds
           - cluster
           - conformance
           - disasters

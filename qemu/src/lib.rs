@@ -11,6 +11,7 @@ mod gateway;
 mod labs;
 mod mac;
 mod machine;
+pub mod metadata;
 mod network;
 mod protocol;
 mod services;
@@ -31,6 +32,6 @@ pub use machine::{
 };
 pub use network::{CableSpec, Host, Network, Subnet};
 pub use protocol::{ForwardStatus, LabStatus, MachineOrder};
-pub use spec::{DriverSpec, ForwardSpec, LabName, LabSpec};
+pub use spec::{BalancerSpec, DriverSpec, ForwardSpec, LabName, LabSpec};
 pub use supervisor::supervise;
 pub use switch::{Framing, PortStats, Switch};

@@ -71,6 +71,14 @@ impl DriverSpec {
     }
 }
 
+/// A load balancer on a port of the gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct BalancerSpec {
+    pub port: u16,
+    pub targets: Vec<SocketAddrV4>,
+}
+
 /// A port of the host's loopback that is forwarded into the lab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -95,6 +103,11 @@ pub struct LabSpec {
     /// Whether to record all frames in `network.pcap`.
     #[serde(default)]
     pub capture: bool,
+    /// The platform that [`crate::metadata`] imitates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cloud: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balancer: Option<BalancerSpec>,
     /// A tap interface of the host that is on the lab's network, too. DHCP is left to servers behind it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tap: Option<String>,

@@ -112,6 +112,8 @@ impl Scene {
             cpu: Some(0),
         };
         let spec = LabSpec {
+            cloud: None,
+            balancer: None,
             spares: Vec::new(),
             name: name.parse()?,
             driver: DriverSpec::Uml {},

@@ -4,6 +4,7 @@ mod addons_services;
 mod api;
 mod bad_upgrade;
 mod changes;
+mod clouds;
 mod cluster;
 mod company;
 mod dashboard;
@@ -97,6 +98,7 @@ fn main() -> ExitCode {
             ha::trials(),
             lost_nodes::trials(),
             pools::trials(),
+            clouds::trials(),
             rolling_upgrade::trials(),
             life::trials(),
             whole_life::trials(),

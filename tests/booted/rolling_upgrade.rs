@@ -127,7 +127,7 @@ pub fn updates(
     build(&directory.join(name), roles, &["--root", &text(&checkout)])
 }
 
-fn build(out: &Path, roles: &[&str], options: &[&str]) -> Result<Vec<PathBuf>> {
+pub fn build(out: &Path, roles: &[&str], options: &[&str]) -> Result<Vec<PathBuf>> {
     cli::run([&["build", "--artifact", "update", "--out", &text(out)], options, roles].concat())?;
     Ok(roles.iter().map(|role| out.join(role).join(format!("{role}.update"))).collect())
 }

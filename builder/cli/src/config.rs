@@ -13,7 +13,7 @@ use machine_config::mac::Mac;
 use machine_config::{MachineConfig, MachineName, RoleName, admit, redact};
 use trust::envelope::{self, PublicKey, Verified};
 
-use crate::{Context, node};
+use crate::{Context, node, user_data};
 
 /// Longest envelope that a machine reads.
 const ENVELOPE_MAX: u64 = node_api::limits::CONFIG_BYTES_MAX as u64;
@@ -35,6 +35,8 @@ enum Verb {
     Show(Show),
     /// Write the disk from which a new machine takes its config
     Disk(Disk),
+    /// Write the user data of machines or pools in a cloud. It has no CA keys
+    UserData(user_data::Args),
     /// Show the configs that machines use, without their secrets
     Running(node::RunningArgs),
 }
@@ -129,6 +131,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         Verb::Verify(args) => verify(&args, context),
         Verb::Show(args) => show(&args, context),
         Verb::Disk(args) => disk(&args),
+        Verb::UserData(args) => user_data::run(&args, context),
         Verb::Running(args) => node::running(&args, context),
     }
 }

@@ -23,6 +23,7 @@ pub mod node;
 pub mod serve;
 mod sources;
 mod sys;
+mod user_data;
 pub mod verify;
 
 pub use context::Context;

@@ -111,6 +111,18 @@ fn reference_tools_accept_a_disk_image() {
             &out,
         );
     }
+    for medium in [Medium::Vhd, Medium::Gce] {
+        medium.publish(&bench.files(), &bench.tools, &out).unwrap();
+    }
+    let size = |name: &str| fs::metadata(out.join(name)).unwrap().len();
+    bench.judge(&["qemu-img", "compare", "-F", "vpc", "/out/disk.raw", "/out/disk.vhd"], &out);
+    assert_eq!(size("disk.vhd") % (1 << 20), 512, "whole MiB and the footer");
+    let unpack = "tar -xOzf disk.tar.gz disk.raw | cp --sparse=always /dev/stdin gce.raw";
+    assert!(
+        std::process::Command::new("sh").args(["-c", unpack]).current_dir(&out).status().unwrap().success()
+    );
+    bench.judge(&["qemu-img", "compare", "/out/disk.raw", "/out/gce.raw"], &out);
+    assert_eq!(size("gce.raw") % (1 << 30), 0);
 }
 
 /// A unified kernel image that GRUB finds, but cannot start.

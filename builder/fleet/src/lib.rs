@@ -1,6 +1,7 @@
 //! Clusters and their machines: files, clients and changes.
 
 pub mod changes;
+pub mod cloud;
 pub mod cluster;
 pub mod kubernetes;
 pub mod monitor;

@@ -1,6 +1,7 @@
 //! Agents configure the machine. Each is a process of its own: `init agent NAME`.
 
 pub mod clock;
+pub(crate) mod cloud;
 pub mod cluster;
 pub mod config;
 pub mod debug;

@@ -47,6 +47,10 @@ pub struct Kubernetes {
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = false))]
     pub fast_failover: Included,
+    /// New Nodes get no pods until your [cloud's controller manager](clouds.md#controller-manager-and-volumes) has seen them.
+    #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = true))]
+    pub cloud_controller: bool,
     /// Login with the tokens of an OpenID Connect server: see [settings.md](settings.md#login-by-oidc).
     #[serde(skip_serializing_if = "is_default")]
     pub oidc: Option<Oidc>,

@@ -56,6 +56,7 @@ const SETTINGS: &[(Needs, &str, &str)] = &[
     (OnNodes(4), "cluster.kubernetes", "vxlan-port"),
     (Schema(5), "header", "pool"),
     (Schema(5), "cluster", "workers pools"),
+    (OnNodes(5), "system", "platform"),
 ];
 const AUTHORITY: &str = "certificate key trust-bundle";
 /// For tables with names as keys.

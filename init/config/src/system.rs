@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::is_default;
 use crate::name::is_domain;
+use crate::platform::Platform;
+use crate::port::Ports;
 
 /// A setting with its default value is not written, so that machines with an older version accept the config.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +36,14 @@ pub struct System {
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["qemu"]))]
     pub guest_agents: BTreeSet<GuestAgent>,
+    /// The [cloud](clouds.md) whose user data has the machines' configs. A part of the image, like `kernel-arguments`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(example = &"aws"))]
+    pub platform: Option<Platform>,
+    /// More ports that nodes [open to everywhere](ports.md), for pods with `hostNetwork` or a router's BGP.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>", example = ["443/tcp", "5000-5010/udp"]))]
+    pub open_ports: Vec<Ports>,
     /// Upgrades and reboots [skip the firmware](upgrades.md#without-the-firmware). Root on a machine can then bypass Secure Boot.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = true))]
@@ -80,7 +90,11 @@ impl System {
     /// The optional components that an image needs for these settings.
     #[must_use]
     pub fn components(&self) -> BTreeSet<String> {
-        self.guest_agents.iter().map(|agent| agent.name().to_owned()).collect()
+        self.guest_agents
+            .iter()
+            .map(|agent| agent.name().to_owned())
+            .chain(self.platform.map(Platform::component))
+            .collect()
     }
 
     /// Whether [`Self::components`] may have this name.

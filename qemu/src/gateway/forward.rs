@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,19 +18,25 @@ use super::stack::{Connection, Ended, Stack};
 /// Concurrent connections of one forward. Each has 256 KiB of buffers.
 const CONNECTION_LIMIT: usize = 512;
 
+const SILENCE: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Sockets that listen on a published port. Each accepts one connection at a time, and further ones are reset.
 pub(super) const LISTENERS: usize = 16;
 
 /// Accepts connections until the task is aborted, which closes them too.
-pub(super) async fn forward(listener: TcpListener, target: SocketAddrV4, stack: Rc<RefCell<Stack>>) {
+pub(super) async fn forward(
+    listener: TcpListener,
+    choose: impl Fn() -> SocketAddrV4,
+    stack: Rc<RefCell<Stack>>,
+) {
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             Some(_) = connections.join_next() => continue,
         };
+        let target = choose();
         match accepted {
             Ok((client, _)) if connections.len() >= CONNECTION_LIMIT => {
                 tracing::warn!(%target, "too many connections");
@@ -48,8 +54,13 @@ pub(super) async fn forward(listener: TcpListener, target: SocketAddrV4, stack: 
     }
 }
 
-/// Accepts connections to a port of the gateway, and connects each with `service` on the host.
-pub(super) async fn publish(port: u16, service: SocketAddr, stack: Rc<RefCell<Stack>>) {
+/// Accepts connections to a port of the gateway, and connects each with the host's port that `choose` has for the client.
+/// Without one, the client gets no answer.
+pub(super) async fn publish(
+    port: u16,
+    choose: impl Fn(Option<IpAddr>) -> Option<SocketAddr>,
+    stack: Rc<RefCell<Stack>>,
+) {
     let mut connections = JoinSet::new();
     loop {
         let Ok(connection) = Connection::accept(&stack, port).await else {
@@ -59,7 +70,9 @@ pub(super) async fn publish(port: u16, service: SocketAddr, stack: Rc<RefCell<St
         if connections.len() >= CONNECTION_LIMIT / LISTENERS {
             connections.join_next().await;
         }
+        let service = choose(connection.peer());
         connections.spawn_local(async move {
+            let Some(service) = service else { return tokio::time::sleep(SILENCE).await };
             match TcpStream::connect(service).await {
                 Ok(client) => copy(client, connection).await,
                 Err(error) => tracing::warn!(%service, %error, "service of the host not reached"),

@@ -2,13 +2,14 @@
 //!
 //! Datagram services are answered earlier, in `crate::services`.
 
+mod balancer;
 mod device;
 mod forward;
 mod relay;
 mod stack;
 
 use std::cell::RefCell;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::rc::Rc;
 
 use tokio::net::TcpListener;
@@ -53,10 +54,15 @@ impl Gateway {
 
     /// Forwards a free port of the host's loopback to `target`, and returns the port's address.
     pub async fn forward(&self, target: SocketAddrV4) -> Result<SocketAddr> {
+        self.forward_by(move || target).await
+    }
+
+    async fn forward_by(&self, choose: impl Fn() -> SocketAddrV4 + 'static) -> Result<SocketAddr> {
+        let target = choose();
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let listener = TcpListener::bind(any).await.doing(|| format!("opening a port for {target}"))?;
         let address = listener.local_addr().doing(|| format!("opening a port for {target}"))?;
-        let task = spawn_local(forward::forward(listener, target, Rc::clone(&self.stack)));
+        let task = spawn_local(forward::forward(listener, choose, Rc::clone(&self.stack)));
         self.tasks.borrow_mut().push(task.abort_handle());
         Ok(address)
     }
@@ -71,8 +77,12 @@ impl Gateway {
             self.tasks.borrow_mut().push(task.abort_handle());
             return;
         }
+        self.publish_by(port, move |_| Some(address));
+    }
+
+    fn publish_by(&self, port: u16, choose: impl Fn(Option<IpAddr>) -> Option<SocketAddr> + Clone + 'static) {
         for _ in 0..forward::LISTENERS {
-            let task = spawn_local(forward::publish(port, address, Rc::clone(&self.stack)));
+            let task = spawn_local(forward::publish(port, choose.clone(), Rc::clone(&self.stack)));
             self.tasks.borrow_mut().push(task.abort_handle());
         }
     }

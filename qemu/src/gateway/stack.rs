@@ -136,6 +136,10 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    pub(super) fn peer(&self) -> Option<std::net::IpAddr> {
+        Some(self.stack.borrow().sockets.get::<tcp::Socket>(self.handle).remote_endpoint()?.addr.into())
+    }
+
     /// Waits for a machine to connect to a port of the gateway.
     pub(super) async fn accept(stack: &Rc<RefCell<Stack>>, port: u16) -> Result<Self, Ended> {
         let mut socket = socket();

@@ -151,7 +151,14 @@ async fn build(
     services.iter().for_each(|service| gateway.publish(service));
     let mut forwards = Vec::new();
     for forward in &spec.forwards {
-        let host = gateway.forward(forward.target).await?;
+        let host = match spec
+            .balancer
+            .as_ref()
+            .filter(|it| forward.target == std::net::SocketAddrV4::new(spec.network.gateway, it.port))
+        {
+            Some(balancer) => gateway.balance(balancer).await?,
+            None => gateway.forward(forward.target).await?,
+        };
         forwards.push(ForwardStatus {
             name: forward.name.clone(),
             host,

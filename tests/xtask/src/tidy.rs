@@ -7,6 +7,9 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use walkdir::WalkDir;
 
+/// The clients of clouds are tested against the lab's mocks. No image gets the lab's code.
+const FOR_TESTS: (&str, &str) = ("agents", "lab");
+
 /// Allowed dependencies between packages of the workspace.
 const DEPENDENCIES: [(&str, &[&str]); 26] = [
     (
@@ -175,7 +178,9 @@ fn manifest(path: &str, text: &str) -> Result<(String, Vec<String>)> {
         for dependency in table.keys() {
             // A package may be its own dev-dependency, to enable a feature in tests.
             let ours = packages.contains_key(dependency.as_str()) && *dependency != name;
-            if ours && !allowed.contains(&dependency.as_str()) {
+            let is_for_tests =
+                section == "dev-dependencies" && (name.as_str(), dependency.as_str()) == FOR_TESTS;
+            if ours && !is_for_tests && !allowed.contains(&dependency.as_str()) {
                 errors.push(format!("{path}: {name} must not depend on {dependency}"));
             }
             if KERNEL_CRATES.contains(&dependency.as_str()) && path.starts_with("init/") && name != "node-sys"

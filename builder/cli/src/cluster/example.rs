@@ -93,7 +93,10 @@ mod tests {
         assert_eq!(fs::read_to_string(edited).unwrap(), "mine");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
         assert!(
-            write("../proxy", directory.path()).unwrap_err().to_string().contains("the examples are cilium,")
+            write("../proxy", directory.path())
+                .unwrap_err()
+                .to_string()
+                .contains("the examples are aws, cilium,")
         );
     }
 }

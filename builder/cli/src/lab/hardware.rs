@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use lab::{Accelerator, Boot, Create, Disk, DiskDevice, DriverSpec, Firmware, NicModel, QemuProgram};
 use machine_config::RoleName;
+use machine_config::platform::Platform;
 
 use super::artifacts::Artifacts;
 use super::driver;
@@ -139,6 +140,15 @@ impl HardwareArgs {
         own_disks: &[PathBuf],
         kernel_arguments: &str,
     ) -> Result<Start> {
+        let takes_arguments =
+            self.firmware != Some(FirmwareKind::Bios) && !self.boot.is_some_and(Medium::is_network);
+        if !takes_arguments
+            && [&artifacts.cmdline, kernel_arguments].iter().any(|it| Platform::from_cmdline(it).is_some())
+        {
+            bail!(
+                "labs boot machines with a `platform` neither by BIOS nor over the network: they would not find the lab's metadata"
+            );
+        }
         let own_disk = own_disks.first().map(PathBuf::as_path);
         let mut kernel_arguments = kernel_arguments.to_owned();
         if let DriverSpec::Qemu { accelerator: Accelerator::Tcg, .. } = driver {

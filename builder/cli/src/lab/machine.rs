@@ -64,6 +64,10 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
     let mut client = labs.open(&lab)?;
     let before = status(&mut client, machine)?;
     if let Some(config) = config {
+        ensure!(
+            labs.dir(&lab).read_spec()?.cloud.is_none(),
+            "the machines of lab {lab} have user data, and no config disks"
+        );
         if before.power != PowerState::Off {
             bail!("{machine} is on, and its config can only be replaced while it is off");
         }

@@ -2,6 +2,7 @@
 
 mod artifacts;
 mod cables;
+mod cloud;
 mod console;
 mod cpus;
 mod down;
@@ -130,6 +131,7 @@ fn supervise(directory: &Path, publish: &[u16]) -> Result<()> {
         protocol: Protocol::Tcp,
         address: (Ipv4Addr::LOCALHOST, *port).into(),
     }));
+    services.extend(cloud::start(lab::LabDir::at(directory))?);
     services.extend(network_boot::start(&lab::LabDir::at(directory))?);
     lab::supervise(directory, &services, lab_boot::loader::select)
         .with_context(|| format!("running the lab in {}", directory.display()))

@@ -2,19 +2,24 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::Path;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
+use fleet::cluster::Plan;
 use fleet::cluster::description::PlannedMachine;
-use fleet::cluster::{Plan, directory};
+use fleet::node::{ApiRequest, CONNECT_TIMEOUT, Site, Target, fan_out};
 use ipnet::Ipv4Net;
-use lab::{LabDir, MachineOrder, MachineSpec};
+use lab::{DriverSpec, LabDir, MachineOrder, MachineSpec};
+use node_api::Verb;
+use node_api::reply::Accepted;
+use node_api::request::EndRequest;
 use progress::{Amount, Outcome};
 use serde_json::json;
 
 use super::record::UpRecord;
-use super::{MachineName, config_disk, find_lab, labs, machine, setup, status};
+use super::{MachineName, cloud, find_lab, labs, machine, running, status};
 use crate::Context;
 
 /// Each has a port of the switch, also while it is not in use.
@@ -67,16 +72,17 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
     let Some((wanted, surplus)) = all.split_at_checked(args.count) else {
         bail!("lab {lab} has room for {} machines in pool {pool}", all.len());
     };
-    let leaving: Vec<&str> =
-        surplus.iter().filter(|it| spec.machines.contains(it)).map(|it| it.name.as_str()).collect();
-    machine::stop_all(&mut client, &leaving)?;
+    let leaving: Vec<&MachineSpec> = surplus.iter().filter(|it| spec.machines.contains(it)).collect();
+    let cluster = UpRecord::read(&dir)?.cluster;
+    if matches!(spec.driver, DriverSpec::Uml {}) && !leaving.is_empty() {
+        power_off(&cluster, &running::own_site(&lab)?, &leaving)?;
+    }
+    machine::stop_all(&mut client, &Vec::from_iter(leaving.iter().map(|it| it.name.as_str())))?;
     spec.machines.retain(|it| !surplus.contains(it));
     dir.write_spec(&spec)?;
-    let config = directory::config_path(&UpRecord::read(&dir)?.cluster, &pool.parse()?);
     let new: Vec<&MachineSpec> = wanted.iter().filter(|it| !spec.machines.contains(it)).collect();
     for machine in &new {
-        let envelope = fs::read(&config).with_context(|| format!("reading {}", config.display()))?;
-        config_disk::write(&dir.machine(&machine.name).join(setup::CONFIG_DISK), &envelope)?;
+        cloud::offer_config(&dir, &spec, machine, &cluster, pool)?;
         client.replace_disks(&machine.name)?;
         client.forward(SocketAddrV4::new(machine.address, node_api::PORT))?;
         spec.machines.push((*machine).clone());
@@ -93,6 +99,19 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
             println!("pool {pool}: {} added, {} removed, {} in all", new.len(), leaving.len(), names.len())
         }
     }
+    Ok(())
+}
+
+/// The power button of User-mode Linux is ctrl-alt-del, and a member that reboots does not sign off.
+fn power_off(cluster: &Path, site: &Site, machines: &[&MachineSpec]) -> Result<()> {
+    let mut target = Target::load(cluster, None, &[], site)?;
+    target.machines.retain(|member| {
+        machines.iter().any(|it| site.member_api((it.address, node_api::PORT).into()) == member.address)
+    });
+    let request = ApiRequest::new(Verb::Shutdown).with_body(&EndRequest::default())?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    // The button stops those that do not answer.
+    runtime.block_on(async { fan_out::send::<Accepted>(&target, &request, CONNECT_TIMEOUT).all().await });
     Ok(())
 }
 

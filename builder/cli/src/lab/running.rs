@@ -93,6 +93,10 @@ pub fn site(cluster: &Path) -> Result<Site> {
     Ok(with_cluster(&list(Some(cluster))?, cluster).map_or(Site::Real, ClusterLab::site))
 }
 
+pub(super) fn own_site(lab: &LabName) -> Result<Site> {
+    Ok(Site::Lab { name: lab.to_string(), ports: ports(&labs()?, lab) })
+}
+
 /// Lets commands reach more addresses in the running lab of a cluster, if there is one.
 pub fn forward(cluster: &Path, mut targets: impl Iterator<Item = SocketAddrV4>) -> Result<()> {
     let all = list(None)?;

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use fleet::cluster::Plan;
 use fleet::cluster::description::PlannedMachine;
-use lab::{DriverSpec, ForwardSpec, LabName, LabSpec, MachineSpec, Network};
+use lab::{BalancerSpec, DriverSpec, ForwardSpec, LabName, LabSpec, MachineSpec, Network};
 use lab_registry::server as registry;
 use machine_config::link::Traffic;
 use machine_config::{Part, RoleName, time_server};
 
 use super::artifacts::Artifacts;
 use super::hardware::{self, HardwareArgs};
-use super::{cables, cpus, pool};
+use super::{cables, cloud, cpus, pool};
 
 /// The image with the signed config.
 pub const CONFIG_DISK: &str = "config.img";
@@ -60,7 +60,9 @@ pub fn describe(
         })
         .collect();
     let vcpus = (cpus::available().len() / chosen.len().max(1)).max(1);
-    let api = api(plan);
+    let cloud = cloud::platform(plan).map(|platform| platform.to_string());
+    let balancer = balancer(plan);
+    let api = balancer.as_ref().map(|it| SocketAddrV4::new(gateway(plan), it.port)).or_else(|| api(plan));
     let network = network(plan, api);
     let reserved: Vec<Ipv4Addr> = api.map(|api| *api.ip()).into_iter().chain([network.gateway]).collect();
     let spares = if options.only.is_empty() { pool::spares(plan, &reserved)? } else { Vec::new() };
@@ -81,10 +83,14 @@ pub fn describe(
             &machine.role,
             artifacts(&machine.role)?,
             options.data_disks.get(machine.name.as_str()).map_or(&[], Vec::as_slice),
-            &format!("slipway.registry-mirror={mirror}"),
+            &format!(
+                "{} slipway.registry-mirror={mirror}",
+                cloud::kernel_arguments(plan, network.gateway, machine.name.as_str())
+            ),
         )?;
         let needed = usual_mib(machine) + hardware::boot_mib(&start);
-        let (boot, disks) = start;
+        let (boot, mut disks) = start;
+        disks.retain(|disk| cloud.is_none() || disk.path.as_os_str() != CONFIG_DISK);
         let model = matches!(options.driver, DriverSpec::Qemu { .. }).then(|| options.hardware.nic());
         let cables = cables::of(plan, *index, machine, model)?;
         machines.push(MachineSpec {
@@ -123,6 +129,8 @@ pub fn describe(
             .chain(node_apis)
             .collect(),
         capture: options.capture,
+        cloud,
+        balancer,
         tap: options.tap,
         restart_line: Some(RESTART_LINE.to_owned()),
     })
@@ -152,11 +160,22 @@ fn api(plan: &Plan) -> Option<SocketAddrV4> {
     Some(SocketAddrV4::new(address, plan.endpoint.port))
 }
 
+/// In a cloud, the name of the endpoint is that of the cloud's load balancer.
+fn balancer(plan: &Plan) -> Option<BalancerSpec> {
+    let has_own = plan.endpoint.virtual_address.is_some() || plan.with_part(Part::Lb).next().is_some();
+    cloud::platform(plan).filter(|_| !has_own && plan.endpoint.host.parse::<Ipv4Addr>().is_err())?;
+    let targets = plan.with_part(Part::ControlPlane).map(|machine| SocketAddrV4::new(machine.address, 6443));
+    Some(BalancerSpec { port: plan.endpoint.port, targets: targets.collect() })
+}
+
+fn gateway(plan: &Plan) -> Ipv4Addr {
+    plan.network.gateway.unwrap_or(Ipv4Addr::from_bits(plan.network.machines.network().to_bits() | 1))
+}
+
 fn network(plan: &Plan, api: Option<SocketAddrV4>) -> Network {
-    let first = Ipv4Addr::from_bits(plan.network.machines.network().to_bits() | 1);
     let by_name = plan.endpoint.host.parse::<Ipv4Addr>().is_err();
     let names = api.filter(|_| by_name).map(|api| (plan.endpoint.host.clone(), *api.ip()));
-    let gateway = plan.network.gateway.unwrap_or(first);
+    let gateway = gateway(plan);
     // The names of time servers lead to the lab's.
     let time = plan.network.time_server_names().into_iter().chain([time_server::DEFAULT.to_owned()]);
     Network {

@@ -24,7 +24,7 @@ use super::record::{UpRecord, kubeconfig_path};
 use super::refresh::Refresh;
 use super::setup::{self, LabOptions};
 use super::watch::{self, Interrupt};
-use super::{config_disk, down, driver, kubeconfig, labs, running, secure_boot, status};
+use super::{cloud, down, driver, kubeconfig, labs, running, secure_boot, status};
 use crate::{Context, OUT, freshness, image_directory};
 
 /// The file that `slipway cluster new` puts into a cluster's directory.
@@ -213,9 +213,7 @@ pub(super) fn boot(
         }
     };
     for machine in &spec.machines {
-        let envelope = cluster.join("machines").join(format!("{}.slipway", machine.name));
-        let envelope = std::fs::read(&envelope).with_context(|| format!("reading {}", envelope.display()))?;
-        config_disk::write(&dir.machine(&machine.name).join(setup::CONFIG_DISK), &envelope)?;
+        cloud::offer_config(&dir, &spec, machine, &cluster, &machine.name)?;
     }
     secure_boot::enrol(&spec, &dir, context)?;
     let has_plugin = plan.kubernetes.network_plugin != NetworkPlugin::None;
@@ -234,6 +232,7 @@ pub(super) fn boot(
     let guard = labs.launch(&name, supervisor(context, &args.publish)?)?;
     write_kubeconfig(&labs, &name, &dir, &record)?;
     if !args.no_wait {
+        cloud::complete_stubs(&dir, &spec, &record.cluster)?;
         let outcome =
             watch::until_ready(&labs, &dir, &mut record, power_on + timeout, power_on, &interrupt, context);
         if let Err(error) = outcome {

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use machine_config::{MachineConfig, MachineName};
 use node_api::Verb;
 use node_api::reply::{Accepted, Version};
 use node_api::request::{EndRequest, ResetRequest};
+use progress::{Amount, Outcome};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
@@ -23,9 +24,11 @@ use crate::rollout::configure::{RolledBack, configure, has_already};
 use crate::rollout::fleet::ask;
 use crate::rollout::plan::{Postponed, needed};
 use crate::rollout::{Failure, Fleet, Goal, Report};
+use crate::{cloud, wait};
 
 /// For a removed machine to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(180);
+const FIRST_BOOT_TIMEOUT: Duration = Duration::from_mins(10);
 const POLL: Duration = Duration::from_millis(500);
 
 impl Cluster<'_> {
@@ -77,6 +80,35 @@ impl Cluster<'_> {
                 bail!("{} cannot leave now: {why}", machine.name);
             }
         }
+        Ok(())
+    }
+
+    /// Before the rollout, because new members of etcd can only start together.
+    pub(super) async fn complete_stubs(&self) -> Result<()> {
+        if self.plan.system.platform.is_none() {
+            return Ok(());
+        }
+        let fleet = Fleet { api: None, ..self.fleet(&[])? };
+        let mut listed = fleet.target.clone();
+        listed.machines.retain(|machine| machine.name.parse().is_ok_and(|name| self.plan.has(&name)));
+        let mut names = BTreeSet::from_iter(cloud::complete_stubs(&self.directory, &listed).await?);
+        if names.is_empty() {
+            return Ok(());
+        }
+        let task = fleet.progress.task("boot", "machines with their first config", Amount::Unknown);
+        let are_up = async || {
+            // Others may have booted meanwhile.
+            names.extend(cloud::complete_stubs(&self.directory, &listed).await?);
+            for machine in fleet.observe(Some(&names)).await? {
+                machine
+                    .system
+                    .map_err(|why| anyhow!("{} is not up: {why}", machine.name))
+                    .inspect_err(|error| task.message(&error.to_string()))?;
+            }
+            Ok(())
+        };
+        wait::until(FIRST_BOOT_TIMEOUT, are_up).await?;
+        task.finish(Outcome::Done(String::new()));
         Ok(())
     }
 

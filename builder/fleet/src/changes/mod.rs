@@ -253,6 +253,7 @@ impl<'a> Cluster<'a> {
         let leaving = removed.iter().filter_map(|name| self.current.get(name).cloned());
         write_inventory(&self.directory, &Inventory::of(&self.plan).with(leaving))?;
         self.save_for_git()?;
+        self.complete_stubs().await?;
         self.deliver(&removed, &new, relabelled, old_api).await?;
         // A machine that was waiting to join may have done so until it was shut down.
         self.remove_members(&removed).await?;

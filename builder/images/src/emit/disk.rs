@@ -3,10 +3,12 @@
 //! STATE and DATA are empty. The first boot formats them and gives the disk new identifiers.
 
 use std::fs::{self, File};
-use std::io::{self, Seek as _, SeekFrom};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use fscommon::StreamSlice;
 use image_format::disk::{self, DISK_BYTES, ESP, Guids, PARTITIONS, SLOT_A};
 use image_format::{bios, esp};
@@ -35,6 +37,31 @@ pub(super) fn write_as(
 ) -> Result<()> {
     convert(&["-O", format, "-o", options], &format!("disk.{format}"), files, tools, directory)?;
     fs::remove_file(directory.join(RAW)).context("removing the raw image")
+}
+
+/// Azure takes only fixed disks of whole MiB. Without `force_size`, qemu-img rounds the size to cylinders.
+pub(super) fn write_vhd(files: &BootFiles, tools: &BootTools, directory: &Path) -> Result<()> {
+    write_as("vpc", "subformat=fixed,force_size", files, tools, directory)?;
+    fs::rename(directory.join("disk.vpc"), directory.join("disk.vhd")).context("renaming the image")
+}
+
+/// Google Cloud takes a GNU tar with `disk.raw`, whose size is whole GiB.
+pub(super) fn write_gce(files: &BootFiles, directory: &Path) -> Result<()> {
+    let (raw, path) = (directory.join(RAW), directory.join("disk.tar.gz"));
+    let write = || -> Result<()> {
+        write_raw(files, &raw)?;
+        let (mut header, size) = (tar::Header::new_gnu(), DISK_BYTES.next_multiple_of(1 << 30));
+        header.set_size(size);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_entry_type(tar::EntryType::Regular);
+        let mut archive = tar::Builder::new(GzEncoder::new(File::create(&path)?, Compression::fast()));
+        archive.append_data(&mut header, RAW, File::open(&raw)?.chain(io::repeat(0)).take(size))?;
+        archive.into_inner()?.finish()?;
+        Ok(fs::remove_file(&raw)?)
+    };
+    write().with_context(|| format!("writing {}", path.display()))
 }
 
 fn convert(

@@ -22,6 +22,10 @@ pub enum Medium {
     Vmdk,
     /// The same disk for Hyper-V: disk.vhdx
     Vhdx,
+    /// The same disk for Azure: disk.vhd
+    Vhd,
+    /// The same disk for Google Cloud: disk.tar.gz
+    Gce,
     /// CD and USB stick for UEFI and BIOS: ROLE.iso
     Iso,
     /// Network boot with iPXE: pxe/
@@ -47,6 +51,8 @@ impl Medium {
             ),
             // Microsoft recommends small blocks for Linux.
             Self::Vhdx => disk::write_as("vhdx", "subformat=dynamic,block_size=1M", files, tools, directory),
+            Self::Vhd => disk::write_vhd(files, tools, directory),
+            Self::Gce => disk::write_gce(files, directory),
             Self::Iso => iso::write(files, tools, directory),
             Self::Pxe => pxe::write(files, tools, directory),
             Self::Uki => copy(&files.uki, &directory.join(KERNEL)),

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use machine_config::Part;
+use machine_config::platform::Platform;
 use machine_config::system::System;
 use serde::Deserialize;
 
@@ -75,12 +76,14 @@ impl Role {
     #[must_use]
     pub fn optional_components(&self) -> BTreeSet<String> {
         let names = self.components.iter().map(ComponentName::as_str);
-        names.filter(|name| System::is_optional_component(name)).map(str::to_owned).collect()
+        let platform = Platform::from_cmdline(&self.kernel_arguments.join(" ")).map(Platform::component);
+        names.filter(|name| System::is_optional_component(name)).map(str::to_owned).chain(platform).collect()
     }
 
     /// Adds the settings of a cluster that are a part of its images.
     pub fn add_system(&mut self, system: &System) -> anyhow::Result<()> {
         self.kernel_arguments.clone_from(&system.kernel_arguments);
+        self.kernel_arguments.extend(system.platform.map(Platform::argument));
         for agent in &system.guest_agents {
             add(&mut self.components, &[agent.name().parse()?]);
             add(&mut self.services, &[agent.name().to_owned()]);

@@ -36,7 +36,7 @@ const REFUSED_MAX: usize = 1000;
 const JOIN_WITHIN: SignedDuration = SignedDuration::from_mins(3);
 
 pub(crate) const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
-pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+pub(crate) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
 pub(super) struct Joining<'a> {
     cluster: Cluster,

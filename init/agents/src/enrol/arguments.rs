@@ -11,9 +11,9 @@ const HTTP_PORT: u16 = 80;
 
 /// An HTTP address without a name: there is no DNS before the machine has a config.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Url {
-    pub(super) server: SocketAddrV4,
-    pub(super) path: String,
+pub(crate) struct Url {
+    pub(crate) server: SocketAddrV4,
+    pub(crate) path: String,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(super) fn parse(cmdline: &str) -> Option<Result<Arguments, BadUrl>> {
     Some(url.map(|url| Arguments { url, nic: boot_nic::parse(cmdline), link: Link::from_cmdline(cmdline) }))
 }
 
-fn url(text: &str) -> Option<Url> {
+pub(crate) fn url(text: &str) -> Option<Url> {
     let rest = text.strip_prefix("http://")?;
     let (host, path) = rest.split_once('/')?;
     let server = match host.parse() {

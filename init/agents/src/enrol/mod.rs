@@ -6,12 +6,16 @@
 //! server sends the config encrypted to the key. The config agent then verifies its signature, as for any other config.
 //!
 //! If the machine cannot choose its disk, the agent sends the list of disks, and receives the operator's choice.
+//!
+//! In a cloud, the agent reads the user data instead.
 
-mod arguments;
-mod client;
+pub(crate) mod arguments;
+pub(crate) mod client;
 mod identity;
 mod link;
 mod network;
+mod stub;
 mod task;
+mod user_data;
 
 pub use task::{EnrolError, run};

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use machine_config::platform::Platform;
 use node_common::files::{self, FileError};
 use node_common::notify::Notifier;
 use node_common::paths;
@@ -12,9 +13,9 @@ use trust::enrolment::{Disk, DiskRequest, KeyPair};
 
 use super::arguments::{self, Arguments, BadUrl};
 use super::client::{self, ClientError, Reply};
-use super::identity;
 use super::link::Turns;
 use super::network::{Address, AddressError};
+use super::{identity, user_data};
 use crate::config;
 use crate::network::apply::Links;
 use crate::storage::{self, Disks, Progress, StorageError};
@@ -32,6 +33,8 @@ pub enum EnrolError {
     Runtime(#[source] io::Error),
     #[error(transparent)]
     Argument(#[from] BadUrl),
+    #[error("the kernel argument {0}")]
+    Metadata(String),
     #[error(transparent)]
     Address(#[from] AddressError),
     #[error(transparent)]
@@ -45,13 +48,15 @@ pub fn run() -> Result<(), EnrolError> {
     let cmdline = files::read_text(Path::new("/proc/cmdline"), CMDLINE_MAX)?;
     // After an installation, the machine boots without these arguments.
     let arguments = arguments::parse(&cmdline).or_else(|| arguments::parse(&storage::boot_arguments()?));
-    let Some(arguments) = arguments else { return Ok(()) };
+    let platform = Platform::from_cmdline(&cmdline);
     let mut notifier = Notifier::from_environment();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(EnrolError::Runtime)?;
-    let outcome = match arguments {
-        Ok(arguments) => runtime.block_on(enrol(&arguments, &mut notifier)),
-        Err(error) => Err(error.into()),
+    let outcome = match (arguments, platform) {
+        (Some(Ok(arguments)), _) => runtime.block_on(enrol(&arguments, &mut notifier)),
+        (Some(Err(error)), _) => Err(error.into()),
+        (None, Some(platform)) => runtime.block_on(user_data::fetch(platform, &cmdline, &mut notifier)),
+        (None, None) => Ok(()),
     };
     if let Err(error) = &outcome {
         notifier.problem(&error.to_string());

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::pings::{INTERVAL, Peer, Peers, Pings};
 use super::verdict::{Lease, Suspect, Verdict, suspects, verdict};
 use super::{grace, members, steps};
+use crate::cluster::LEASES;
 use crate::cluster::client::{Api, ApiError};
 use crate::machine::{self, MachineError};
 
@@ -56,8 +57,8 @@ pub fn run() -> Result<(), FailoverError> {
     });
     let peers = RefCell::new(peers.collect());
     let pings = Pings::open().map_err(io("opening a socket for pings"))?;
-    let endpoint = config.cluster.endpoint.url();
-    std::thread::Builder::new().spawn(move || grace::keep(&endpoint)).map_err(io("starting a thread"))?;
+    let cluster = config.cluster.clone();
+    std::thread::Builder::new().spawn(move || grace::keep(&cluster)).map_err(io("starting a thread"))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -133,7 +134,7 @@ async fn advance(
     if stage == Stage::TakenOut && suspect.silence < EVICT_AFTER {
         return Ok(stage);
     }
-    let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}", suspect.name);
+    let path = format!("{LEASES}/{}", suspect.name);
     let Some(lease) = api.find::<Lease>(&path).await? else { return Ok(Stage::Done) };
     match verdict(own, suspect, &lease, Timestamp::now()) {
         Verdict::Open => Ok(stage),

@@ -35,7 +35,7 @@ pub(super) struct LeaseSpec {
 }
 
 impl Lease {
-    fn age(&self, now: Timestamp) -> Option<Duration> {
+    pub(super) fn age(&self, now: Timestamp) -> Option<Duration> {
         Some(Duration::try_from(now.duration_since(self.spec.renew_time?)).unwrap_or_default())
     }
 

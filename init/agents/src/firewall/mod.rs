@@ -6,15 +6,20 @@
 mod rules;
 
 use std::io::{self, Write};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use crate::cloud::Server;
 use crate::machine::{self, MachineError};
+use machine_config::platform::Platform;
+use node_common::files;
 use node_common::notify::Notifier;
 use rules::rules;
 
 const NFT: &str = "/usr/sbin/nft";
+const CMDLINE_MAX: u64 = 64 * 1024;
 /// How often the agent looks for a changed config.
 const POLL: Duration = Duration::from_secs(5);
 
@@ -55,7 +60,14 @@ impl Firewall {
     }
 
     fn load_changes(&mut self) -> Result<(), FirewallError> {
-        let wanted = rules(&machine::load_plain()?);
+        let cmdline =
+            files::read_text(Path::new("/proc/cmdline"), CMDLINE_MAX).map_err(MachineError::from)?;
+        let mut wanted = rules(&machine::load_plain()?);
+        if let Some((platform, server)) =
+            Platform::from_cmdline(&cmdline).zip(Server::from_cmdline(&cmdline).ok())
+        {
+            wanted += &rules::for_metadata(platform, &server);
+        }
         if wanted != self.loaded {
             load(&wanted)?;
             tracing::info!("rules loaded");

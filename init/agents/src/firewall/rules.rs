@@ -5,8 +5,10 @@ use std::fmt::Write;
 use machine_config::kubernetes::NetworkPlugin;
 use machine_config::link::Traffic;
 use machine_config::machine::{Cluster, Machine};
+use machine_config::platform::Platform;
 use machine_config::{Part, PlainConfig};
 
+use crate::cloud::Server;
 use crate::keepalived::tickle;
 
 /// Replaces only this table: kube-proxy, flannel and the CNI plugins have their own. Traffic of pods is forwarded, so
@@ -86,6 +88,13 @@ pub(super) fn rules(config: &PlainConfig) -> String {
         // Pods have their node's address outside the pod network, and pods with `hostNetwork` listen on any port.
         rules.push(format!("ip saddr {nodes} accept comment \"kubelet, VXLAN, pods\""));
         rules.push(format!("{from_pods} accept comment \"pods\""));
+        if cluster.kubernetes.network_plugin == NetworkPlugin::None {
+            // Clients of Cilium's Ingress and Gateway pass this hook on their way to its proxy.
+            rules.push("meta mark & 0xf00 == 0x200 accept comment \"Cilium's proxy\"".to_owned());
+        }
+        for ports in &config.system.open_ports {
+            rules.push(format!("{} dport {} accept comment \"open-ports\"", ports.protocol(), ports.range()));
+        }
     }
     if has(Part::Worker) {
         // kube-proxy has already replaced the port if the Service has endpoints.
@@ -98,6 +107,23 @@ pub(super) fn rules(config: &PlainConfig) -> String {
         let _ = writeln!(text, "        {rule}");
     }
     text + END
+}
+
+/// Keeps pods from the user data, and from the machine's credentials for its cloud. Google Cloud has DNS at the same
+/// address, so only the port is closed.
+pub(super) fn for_metadata(platform: Platform, server: &Server) -> String {
+    let host = (platform == Platform::Azure).then(|| server.azure_host().address());
+    let mut text =
+        "add chain inet slipway forward { type filter hook forward priority filter; }\n".to_owned();
+    for address in [server.address()].into_iter().chain(host) {
+        let _ = writeln!(
+            text,
+            "add rule inet slipway forward ip daddr {} tcp dport {} reject",
+            address.ip(),
+            address.port()
+        );
+    }
+    text
 }
 
 /// Whether clients reach the API server only through machines with the part `lb`.
@@ -241,5 +267,24 @@ mod tests {
         let rules = own_rules(&config);
         let admitted: Vec<_> = rules.iter().filter(|rule| rule.contains("/25")).collect();
         assert_eq!(admitted, [&NODES.replace("10.77.0.21", "10.77.0.128/25")]);
+    }
+
+    #[test]
+    fn more_ports_and_ciliums_proxy_are_open_on_nodes_but_never_those_of_etcd() {
+        let mut config = single();
+        config.cluster.kubernetes.network_plugin = NetworkPlugin::None;
+        config.system = toml::from_str("open-ports = ['443', '1-9000/udp']").unwrap();
+        let rules = own_rules(&config);
+        let position = |text: &str| rules.iter().position(|rule| rule.contains(text)).unwrap();
+        for open in ["0xf00 == 0x200 accept", "tcp dport 443 accept", "udp dport 1-9000 accept"] {
+            assert!(position("2382 } drop") < position(open));
+        }
+    }
+
+    #[test]
+    fn pods_reach_neither_of_azures_services() {
+        let text = for_metadata(Platform::Azure, &Server::from_cmdline("").unwrap());
+        judge(&(rules(&single().plain()) + &text));
+        assert_eq!(text.matches("tcp dport 80 reject").count(), 2, "{text}");
     }
 }

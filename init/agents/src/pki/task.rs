@@ -14,6 +14,7 @@ use trust::pki::{CertInfo, PkiError};
 use super::certificate::Certificates;
 use super::clock_offset::ClockOffset;
 use super::node_identity::{certificates, identity, is_valid, starts_later};
+use crate::cloud::Instance;
 use crate::machine::{self, MachineError};
 use crate::restart::{Changed, RestartError, restart};
 use crate::service_config::{
@@ -77,6 +78,9 @@ fn serve(notifier: &Notifier) -> Result<(), PkiAgentError> {
     let cmdline = files::read_text(Path::new("/proc/cmdline"), CMDLINE_MAX_BYTES).unwrap_or_default();
     if let Some(mirror) = lab_mirror(&cmdline) {
         config.registries.add_mirror(&mirror);
+    }
+    if config.system.platform.is_some() {
+        Instance::load().add_to(&mut config);
     }
     let directory = |number| config.parts.kubernetes_ca().map(|ca| certificate_directory(ca, number));
     let is_usable = |number: &u8| directory(*number).is_none_or(|directory| !has_future_pair(&directory));

@@ -149,11 +149,18 @@ fn kubelet_flags(config: &MachineConfig, certificates: &Path) -> Vec<String> {
         format!("--hostname-override={}", config.header.machine),
         format!("--node-ip={}", config.network.address),
     ];
+    if config.cluster.kubernetes.cloud_controller {
+        flags.push("--cloud-provider=external".to_owned());
+    }
     // The kubelet may not set the other labels of Kubernetes. The cluster agent sets all.
     let is_allowed = |key: &str| {
         let domain = key.split_once('/').map_or("", |(domain, _)| domain);
-        matches!(key, "topology.kubernetes.io/zone" | "topology.kubernetes.io/region")
-            || !(domain.ends_with("kubernetes.io") || domain.ends_with("k8s.io"))
+        matches!(
+            key,
+            "topology.kubernetes.io/zone"
+                | "topology.kubernetes.io/region"
+                | "node.kubernetes.io/instance-type"
+        ) || !(domain.ends_with("kubernetes.io") || domain.ends_with("k8s.io"))
     };
     let labels = config.cluster.machine(&config.header.machine).into_iter().flat_map(|own| &own.labels);
     let labels = labels.filter(|(key, _)| is_allowed(key)).map(|(key, value)| format!("{key}={value}"));

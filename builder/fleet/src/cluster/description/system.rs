@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use machine_config::name::is_domain;
+use machine_config::platform::Platform;
 use machine_config::proxy::Proxy;
+use machine_config::system::GuestAgent;
 
 use super::diagnostics::Diagnostics;
 use super::format::Description;
@@ -41,6 +43,9 @@ pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
             "system.kernel-arguments",
             format!("use at most {WORDS_MAX} arguments with {ARGUMENTS_MAX} bytes"),
         );
+    }
+    if system.platform == Some(Platform::Vmware) && !system.guest_agents.contains(&GuestAgent::Vmware) {
+        errors.add("system.platform", "the guest agent reads the user data: add guest-agents = [\"vmware\"]");
     }
     if let Some(oidc) = &plan.kubernetes.oidc {
         if !oidc.issuer.as_str().starts_with("https://") {

@@ -4,6 +4,7 @@
 //! config's inventory. Members of pools count by the roster. Others stay pending, and an administrator may approve them by hand. The approver in the
 //! controller manager has no permission to approve: it lets any token claim any node name.
 
+mod cloud_names;
 mod objects;
 
 use std::collections::BTreeMap;
@@ -161,11 +162,15 @@ fn approve(
     let machine = name.parse().ok().and_then(|name| cluster.machine_or_member(&name));
     let machine = &mut machine.filter(Machine::is_node).ok_or_else(unknown)?;
     let is_joining = check_requester(&spec.username, &spec.groups, machine, tokens, kind)?;
+    let mut checked = request.clone();
+    if kind == Kind::Serving && cluster.kubernetes.cloud_controller {
+        cloud_names::remove_harmless(cluster, &mut checked);
+    }
     if cluster.pool_of(name).is_some() {
-        let address = roster.address(name).filter(|own| request.addresses.iter().all(|asked| asked == own));
+        let address = roster.address(name).filter(|own| checked.addresses.iter().all(|asked| asked == own));
         machine.address = address.ok_or_else(|| DenialReason::NoMember(name.to_owned()))?;
     }
-    check_names(&request, machine, kind)?;
+    check_names(&checked, machine, kind)?;
     let asked = spec.expiration_seconds.map(Duration::from_secs);
     Ok(Approval {
         object: with_approval(object),
