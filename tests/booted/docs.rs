@@ -25,7 +25,8 @@ struct Session {
     pages: &'static [&'static str],
 }
 
-const SESSIONS: [Session; 5] = [
+const SESSIONS: [Session; 6] = [
+    Session { name: "pools_grow", before: "slipway keys new", pages: &["docs/pools.md", "docs/clouds.md"] },
     // `other_host.rs` runs the README.
     Session { name: "slipway_works_in_an_empty_directory", before: "", pages: &["docs/install.md"] },
     Session {
