@@ -48,6 +48,15 @@ pub fn trials() -> Vec<Trial> {
     ]
 }
 
+pub fn on_qemu() -> Trial {
+    shared::alone("pools::a_member_boots_from_the_network", || {
+        let cluster = &Cluster::boot_with(EXAMPLE, &["--driver=qemu", "--boot=pxe"])?;
+        resize(cluster, &["1", "--timeout=1200"])?;
+        let [name] = members(cluster)?;
+        cluster.node_ready(&name, TIMEOUT).map(drop)
+    })
+}
+
 fn description() -> String {
     let listed = "[[machine]]\nname = 'w1'\nrole = 'worker'\naddress = '10.77.0.33'\n[[pool]]";
     EXAMPLE
@@ -188,7 +197,12 @@ fn stolen(cluster: &Cluster) -> Result<()> {
 fn leave(cluster: &Cluster) -> Result<()> {
     let narrower = edit(cluster, |text| text.replace("10.77.0.128/26", "10.77.0.160/27"));
     ensure!(narrower.is_err_and(|error| error.to_string().contains("outside the new `subnet`")));
-    edit(cluster, |text| text.split("[[pool]]").take(1).collect())?;
+    let [first, _] = members(cluster)?;
+    cluster.apply(&VOLUME.replace("MEMBER", &first))?;
+    let delete = || edit(cluster, |text| text.split("[[pool]]").take(1).collect());
+    ensure!(delete().is_err_and(|error| error.to_string().contains("has local volumes")));
+    cluster.kubectl(&["delete", "persistentvolume", "data"])?;
+    delete()?;
     ["web-1", "web-2"].iter().try_for_each(|machine| cluster.wait_until_off(machine, TIMEOUT))?;
     ensure!(cluster.kubectl(&["get", "nodes", "--output=name"])?.lines().eq(["node/s1", "node/w1"]));
     Ok(())

@@ -57,7 +57,7 @@ pub async fn check_removal(pools: &Pools, api: &Kubernetes, names: &[String], is
         ensure!(pools.members().any(|it| it.name == *name), "{name} is no member: see slipway pool list");
         ensure!(
             is_forced || !with_data.contains(name.as_str()),
-            "{name} has local volumes: move their data and delete their claims, or add --force"
+            "{name} has local volumes: move their data and delete their claims, or run slipway pool remove {name} --force"
         );
     }
     Ok(())

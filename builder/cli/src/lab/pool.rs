@@ -31,7 +31,7 @@ pub struct Args {
     /// Pool name, with its lab if several run
     #[arg(value_name = "[LAB/]POOL")]
     pool: MachineName,
-    /// Number of machines. Those above it shut down and lose their disks
+    /// Number of machines. Those above it shut down, and new ones get blank disks
     count: usize,
     /// Return without waiting for new machines, for example if they need approval
     #[arg(long)]

@@ -222,6 +222,7 @@ impl<'a> Cluster<'a> {
         let removed = self.removed();
         if !removed.is_empty() {
             self.check_removal(&removed).await?;
+            self.check_removal_of_pools(&removed).await?;
             self.remove_members(&removed).await?;
         }
         // Before the configs, because they have the secrets that later ones need as well.
@@ -254,7 +255,9 @@ impl<'a> Cluster<'a> {
         write_inventory(&self.directory, &Inventory::of(&self.plan).with(leaving))?;
         self.save_for_git()?;
         self.complete_stubs().await?;
+        let known = self.target()?;
         self.deliver(&removed, &new, relabelled, old_api).await?;
+        self.refuse_missed_members(&known)?;
         // A machine that was waiting to join may have done so until it was shut down.
         self.remove_members(&removed).await?;
         for name in removed {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use machine_config::{MachineConfig, MachineName, pool};
 
 use super::Cluster;
@@ -36,6 +36,34 @@ impl Cluster<'_> {
                 );
             }
         }
+        Ok(())
+    }
+
+    /// Members leave with their pool as with `slipway pool remove`.
+    pub(super) async fn check_removal_of_pools(&self, removed: &[MachineName]) -> Result<()> {
+        let Some(pools) = self.target()?.pools else { return Ok(()) };
+        let leaves = |name: &String| pools.of(name).is_some_and(|(pool, _)| removed.contains(pool));
+        let names: Vec<String> = pools.members().map(|it| it.name.clone()).filter(leaves).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        let api =
+            self.answering_api().await?.context("removing a pool: the Kubernetes API does not answer")?;
+        crate::pool::check_removal(&pools, &api, &names, false).await
+    }
+
+    /// A rollout goes on without a current list, because it may be what repairs the control planes.
+    pub(super) fn refuse_missed_members(&self, before: &Target) -> Result<()> {
+        if !before.pools.as_ref().is_some_and(|pools| pools.is_cached) {
+            return Ok(());
+        }
+        let missed = self.target()?.machines.into_iter().filter(|it| before.find(&it.name).is_err());
+        let missed: Vec<String> = missed.map(|machine| machine.name).collect();
+        ensure!(
+            missed.is_empty(),
+            "no control plane listed {} at the start: run the command again",
+            missed.join(", ")
+        );
         Ok(())
     }
 
