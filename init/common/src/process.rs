@@ -1,7 +1,10 @@
-//! Logging and exit status of our processes.
+//! Logging and exit status of our processes, and the output of others.
 
 use std::error::Error;
-use std::process::ExitCode;
+use std::io::{self, Read};
+use std::process::{Command, ExitCode, Output, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
 
 pub type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
 
@@ -15,6 +18,32 @@ pub fn run<E: Into<Box<dyn Error + Send + Sync>>>(run: impl FnOnce() -> Result<(
             ExitCode::FAILURE
         }
     }
+}
+
+/// Like [`Command::output`], but kills the program after `timeout`. Reads at most 1 MiB of each stream.
+pub fn output(command: &mut Command, timeout: Duration) -> io::Result<Output> {
+    fn collect(pipe: Option<impl Read + Send + 'static>) -> thread::JoinHandle<io::Result<Vec<u8>>> {
+        thread::spawn(|| {
+            let mut bytes = Vec::new();
+            pipe.map_or(Ok(0), |pipe| pipe.take(1 << 20).read_to_end(&mut bytes)).map(|_| bytes)
+        })
+    }
+    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let (readers, started) = ([collect(child.stdout.take()), collect(child.stderr.take())], Instant::now());
+    while started.elapsed() < timeout {
+        if let Some(status) =
+            child.try_wait()?.filter(|_| readers.iter().all(thread::JoinHandle::is_finished))
+        {
+            let [stdout, stderr] =
+                readers.map(|reader| reader.join().map_err(|_| io::ErrorKind::BrokenPipe)?);
+            return Ok(Output { status, stdout: stdout?, stderr: stderr? });
+        }
+        thread::sleep(Duration::from_millis(20));
+    }
+    child.kill()?;
+    // It may hang in a driver.
+    thread::spawn(move || child.wait());
+    Err(io::ErrorKind::TimedOut.into())
 }
 
 /// Logs to stdout. logd adds the time.
@@ -46,8 +75,6 @@ pub fn chain(error: &(dyn Error + 'static)) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-
     use super::*;
     use crate::files::FileError;
 
@@ -55,5 +82,11 @@ mod tests {
     fn each_cause_is_named_once() {
         let error = FileError::new("reading", "/a".as_ref(), io::Error::other("broken"));
         assert_eq!(chain(&error), "reading /a: broken");
+    }
+
+    #[test]
+    fn a_program_that_hangs_times_out() {
+        let error = output(Command::new("sleep").arg("600"), Duration::from_millis(50)).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -25,7 +25,7 @@ pub enum DiskSelector {
 }
 
 impl DiskSelector {
-    /// Whether the selector names a disk, and not a place or a kind: another disk never matches, whatever is replaced or
+    /// Whether the selector names a disk, and not a place or a kind: another disk never matches, even if disks are replaced or
     /// found first.
     pub fn is_unique(&self) -> bool {
         match self {
@@ -56,7 +56,7 @@ pub struct DiskSize {
     bytes: u64,
     /// Half of the last digit after a decimal point.
     rounding: u64,
-    /// The size of a virtual disk whose description says GB for GiB.
+    /// The size of a virtual disk, if its description says GB for GiB.
     binary: u64,
 }
 

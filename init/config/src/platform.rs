@@ -1,4 +1,4 @@
-//! The clouds whose user data can have a machine's config.
+//! The clouds that can pass a machine's config as user data.
 
 use std::fmt;
 
@@ -25,7 +25,7 @@ impl Platform {
     pub const ALL: [Self; 6] =
         [Self::Aws, Self::Gcp, Self::Azure, Self::Openstack, Self::Hetzner, Self::Vmware];
 
-    /// The kernel argument of its images. Machines never guess their platform: anybody could answer elsewhere.
+    /// The kernel argument of its images. Machines never guess their platform: any host could answer elsewhere.
     pub fn argument(self) -> String {
         format!("slipway.platform={self}")
     }

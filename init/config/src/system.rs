@@ -36,7 +36,7 @@ pub struct System {
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["qemu"]))]
     pub guest_agents: BTreeSet<GuestAgent>,
-    /// The [cloud](clouds.md) whose user data has the machines' configs. A part of the image, like `kernel-arguments`.
+    /// The [cloud](clouds.md) that passes the machines' configs as user data. A part of the image, like `kernel-arguments`.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = &"aws"))]
     pub platform: Option<Platform>,

@@ -48,7 +48,7 @@ impl Site {
             .ok_or_else(|| OutsideLab::Machine { lab: lab.to_owned() })
     }
 
-    /// The same for a member of a pool, whose name a lab does not know.
+    /// The same for a member of a pool. A lab does not know its name.
     pub fn member_api(&self, own: SocketAddr) -> Result<SocketAddr, OutsideLab> {
         let Some((lab, ports)) = self.lab()? else { return Ok(own) };
         ports.addresses.get(&own).copied().ok_or_else(|| OutsideLab::Machine { lab: lab.to_owned() })

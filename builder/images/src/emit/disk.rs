@@ -45,7 +45,7 @@ pub(super) fn write_vhd(files: &BootFiles, tools: &BootTools, directory: &Path) 
     fs::rename(directory.join("disk.vpc"), directory.join("disk.vhd")).context("renaming the image")
 }
 
-/// Google Cloud takes a GNU tar with `disk.raw`, whose size is whole GiB.
+/// Google Cloud takes a GNU tar with a `disk.raw` of whole GiB.
 pub(super) fn write_gce(files: &BootFiles, directory: &Path) -> Result<()> {
     let (raw, path) = (directory.join(RAW), directory.join("disk.tar.gz"));
     let write = || -> Result<()> {

@@ -33,6 +33,10 @@ impl Address {
         Ok(Self { dhcp, plan })
     }
 
+    pub(super) fn interface(&self) -> u32 {
+        self.dhcp.nic().index
+    }
+
     /// Extends the lease until an error occurs. May be interrupted.
     pub(super) async fn keep(&mut self, links: &Links) -> Result<(), AddressError> {
         loop {

@@ -1,4 +1,4 @@
-//! The node API of a machine whose config must not be in user data. It takes one request: an administrator's config.
+//! The node API of a machine with a stub as user data. It takes one request: an administrator's config.
 
 use std::cell::Cell;
 use std::error::Error;

@@ -20,8 +20,8 @@ use crate::network::search::Search;
 const POLL: Duration = Duration::from_secs(1);
 /// A metadata service may start later than its machine.
 const QUIET: Duration = Duration::from_secs(15);
-/// Then a machine that has a config boots without the metadata.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Then a machine that has a config boots without the metadata. Azure's may be away for 70 s.
+const PATIENCE: Duration = Duration::from_secs(75);
 /// Then the machine renews its lease, and looks for newer user data.
 const STUB_TURN: Duration = Duration::from_secs(120);
 
@@ -34,11 +34,13 @@ pub(super) async fn fetch(
     let links = Links::open().map_err(AddressError::Netlink)?;
     let (mut search, mut address) = (Search::new(Hints::default(), None, None), None::<Address>);
     let started = Instant::now();
+    let mut leased = started;
     loop {
         if address.is_none()
             && let Ok((dhcp, lease)) = timeout(POLL, search.lease(&links, |_| ())).await
         {
             address = Some(Address::set(&links, dhcp, &lease).await?);
+            leased = Instant::now();
         }
         let Err(problem) = attempt(platform, &server, address.is_some(), notifier).await else { break };
         if started.elapsed() > PATIENCE && config::exists() {
@@ -47,6 +49,13 @@ pub(super) async fn fetch(
         }
         if started.elapsed() > QUIET {
             notifier.problem(&problem);
+        }
+        // Azure and Hetzner serve the metadata on only one NIC.
+        if let Some(useless) =
+            address.take_if(|_| leased.elapsed() > QUIET && !Path::new(paths::INSTANCE).exists())
+        {
+            search.pass_over(useless.interface());
+            useless.release(&links).await.map_err(AddressError::from)?;
         }
         if let Some(address) = &mut address
             && let Ok(Err(error)) = timeout(POLL, address.keep(&links)).await

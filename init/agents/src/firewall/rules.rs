@@ -1,6 +1,7 @@
 //! Renders the machine config into an nftables ruleset. `docs/ports.md` has the same rules for operators.
 
 use std::fmt::Write;
+use std::net::SocketAddrV4;
 
 use machine_config::kubernetes::NetworkPlugin;
 use machine_config::link::Traffic;
@@ -29,6 +30,8 @@ table inet slipway {
 const END: &str = "    }\n}\n";
 
 const API_SERVER: u16 = 6443;
+/// The second port of Azure's host.
+const AZURE_EXTENSIONS: u16 = 32526;
 
 pub(super) fn rules(config: &PlainConfig) -> String {
     let cluster = &config.cluster;
@@ -115,7 +118,11 @@ pub(super) fn for_metadata(platform: Platform, server: &Server) -> String {
     let host = (platform == Platform::Azure).then(|| server.azure_host().address());
     let mut text =
         "add chain inet slipway forward { type filter hook forward priority filter; }\n".to_owned();
-    for address in [server.address()].into_iter().chain(host) {
+    for address in [server.address()]
+        .into_iter()
+        .chain(host)
+        .chain(host.map(|host| SocketAddrV4::new(*host.ip(), AZURE_EXTENSIONS)))
+    {
         let _ = writeln!(
             text,
             "add rule inet slipway forward ip daddr {} tcp dport {} reject",
@@ -286,5 +293,6 @@ mod tests {
         let text = for_metadata(Platform::Azure, &Server::from_cmdline("").unwrap());
         judge(&(rules(&single().plain()) + &text));
         assert_eq!(text.matches("tcp dport 80 reject").count(), 2, "{text}");
+        assert!(text.contains("tcp dport 32526 reject"), "{text}");
     }
 }

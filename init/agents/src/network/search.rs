@@ -45,6 +45,8 @@ pub(crate) struct Search {
     wanted: Option<Ipv4Addr>,
     /// Interfaces that were brought up, because only then they have a carrier.
     up: BTreeSet<u32>,
+    /// Interfaces with a lease that led nowhere.
+    passed: BTreeSet<u32>,
     clients: Vec<Dhcp>,
     offered: Option<Ipv4Addr>,
     since: Instant,
@@ -59,6 +61,7 @@ impl Search {
             host_name: host_name.map(str::to_owned),
             wanted,
             up: BTreeSet::new(),
+            passed: BTreeSet::new(),
             clients: Vec::new(),
             offered: None,
             since: Instant::now(),
@@ -68,6 +71,12 @@ impl Search {
     /// Asks on this bond, VLAN or NIC only.
     pub(crate) fn on(self, interface: String) -> Self {
         Self { interface: Some(interface), ..self }
+    }
+
+    /// Asks on this interface again only if no other one gets a lease.
+    pub(crate) fn pass_over(&mut self, index: u32) {
+        self.passed.insert(index);
+        self.since = Instant::now();
     }
 
     /// Waits for a lease. May be interrupted.
@@ -91,6 +100,7 @@ impl Search {
                 }
             }
             if !is_booting {
+                self.passed.clear();
                 report(self.problem(found));
             }
         }
@@ -116,7 +126,7 @@ impl Search {
                 };
             }
             let is_new = self.clients.iter().all(|client| client.nic().index != nic.index);
-            if nic.has_carrier && is_new {
+            if nic.has_carrier && is_new && !self.passed.contains(&nic.index) {
                 match Dhcp::on(nic, self.host_name.as_deref(), self.wanted) {
                     Ok(client) => self.clients.push(client),
                     Err(error) => tracing::warn!(nic = nic.name, %error, "starting DHCP"),

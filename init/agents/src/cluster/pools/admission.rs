@@ -9,7 +9,7 @@ use trust::pki::Request;
 
 use super::Roster;
 
-/// A machine whose name belongs to the key of its request.
+/// A machine with a name that matches the key of its request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::cluster) struct Claim {
     pub name: MachineName,

@@ -1,4 +1,4 @@
-//! The members of pools: who may join, and whose Node is removed.
+//! The members of pools: their admission and removal.
 
 pub(super) mod admission;
 mod roster;
@@ -11,5 +11,5 @@ pub(crate) use roster::Roster;
 pub(crate) const SIGNER: &str = "slipway.local/member";
 /// The annotation that tells a machine why its request waits.
 pub(crate) const REASON: &str = "slipway-reason";
-/// The annotation of a Node whose member has shut down, with the ID of that boot.
+/// The annotation on the Node of a member that has shut down. Its value is the ID of that boot.
 pub(crate) const SWITCHED_OFF: &str = "slipway-switched-off";
