@@ -19,6 +19,7 @@ jobs:
           - bad-upgrades
           - boot
           - changes
+          - cilium
           - clouds
           - cluster
           - conformance
@@ -35,6 +36,7 @@ jobs:
           - minor-versions
           - networks
           - patches
+          - plugins
           - pools
           - release
           - rolling-upgrades

@@ -11,6 +11,7 @@ use e2e::{cli, wait};
 use libtest_mimic::Trial;
 
 use crate::cluster::{TIMEOUT, rebooted};
+use crate::plugins::calico;
 use crate::pools::{members, resize};
 use crate::{life, rolling_upgrade, shared};
 
@@ -75,11 +76,11 @@ fn controller() -> Result<()> {
     })
 }
 
-/// With flannel.
 fn guides() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let cluster = &boot(&directory.path().join("images"))?;
     let client = Client::admin(&cluster.files());
+    calico::install(cluster, calico::Routing::Vxlan)?;
     resize(cluster, &["1"])?;
     let [first] = members(cluster)?;
     resize(cluster, &["5"])?;
@@ -112,7 +113,7 @@ fn guides() -> Result<()> {
     let path = cluster.files().join("cluster.toml");
     fs::write(
         &path,
-        fs::read_to_string(&path)?.replace("[system]", "[system]\nkernel-arguments = ['audit=0']"),
+        fs::read_to_string(&path)?.replace("kernel-arguments = [", "kernel-arguments = ['audit=0', "),
     )?;
     let updates = rolling_upgrade::build(
         &directory.path().join("second"),
@@ -128,8 +129,10 @@ fn guides() -> Result<()> {
 /// As an operator does it: control planes boot with a stub, and `apply` sends their configs.
 fn boot(images: &Path) -> Result<Cluster> {
     let options = ["--driver", "uml", "--boot", "disk", "--images", &images.to_string_lossy(), "--no-wait"];
-    let cluster =
-        Cluster::boot_made(&format!("{AWS}remove-after = '90s'\n"), &options, |description, files| {
+    let cluster = Cluster::boot_made(
+        &format!("{AWS}remove-after = '90s'\n[kubernetes]\nnetwork-plugin = 'none'\n"),
+        &options,
+        |description, files| {
             cli::run(["cluster", "new", description, "--output", files])?;
             let options = [
                 "--cluster",
@@ -142,7 +145,8 @@ fn boot(images: &Path) -> Result<Cluster> {
                 "kubectl",
             ];
             rolling_upgrade::build(images, &ROLES, &options).map(drop)
-        })?;
+        },
+    )?;
     wait::until("a control plane waits for its config", TIMEOUT, || {
         let error = Client::admin(&cluster.files()).error("cp1", &["version"])?;
         ensure!(error.contains("run slipway cluster apply"), "{error}");

@@ -30,6 +30,8 @@ mod other_host;
 mod outage;
 mod own_objects;
 mod patches;
+mod plugins;
+mod pod_image;
 mod policies;
 mod pools;
 mod postgres;
@@ -64,7 +66,7 @@ fn main() -> ExitCode {
     let mut trials: Vec<Trial> = if cli::driver() == "qemu" {
         // Emulation is slow, so QEMU runs only tests that depend on its kernel.
         [
-            vec![integrity::on_qemu()],
+            vec![integrity::on_qemu(), plugins::on_qemu(), pools::on_qemu()],
             bad_upgrade::on_qemu(),
             kexec::trials(),
             single::trials(),
@@ -98,6 +100,7 @@ fn main() -> ExitCode {
             ha::trials(),
             lost_nodes::trials(),
             pools::trials(),
+            plugins::trials(),
             clouds::trials(),
             rolling_upgrade::trials(),
             life::trials(),

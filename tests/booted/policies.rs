@@ -1,19 +1,15 @@
 //! NetworkPolicies of pods.
 
 use std::net::Ipv6Addr;
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use e2e::api::Client;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::wait;
 use libtest_mimic::Trial;
 use serde_json::json;
 
-use crate::cluster::{SECOND_WORKER, Shared, TIMEOUT, get, on_cluster};
-use crate::shared;
+use crate::cluster::{Shared, TIMEOUT, on_cluster};
 
 /// Longer than a refused connection takes to be repeated.
 const SHORT: Duration = Duration::from_secs(30);
@@ -25,10 +21,6 @@ pub fn trials() -> Vec<Trial> {
     vec![
         trial("a_policy_allows_only_the_pods_that_it_names", |shared| ingress(&shared.cluster)),
         trial("a_policy_applies_from_the_first_packet_of_a_pod_also_after_a_power_cut", first_packet),
-        shared::alone(
-            "policies::a_cluster_without_flannel_and_kube_proxy_gets_ready_with_kube_router",
-            other_plugin,
-        ),
     ]
 }
 
@@ -123,66 +115,4 @@ fn requests(cluster: &Cluster, from: &str) -> Result<usize> {
 fn restarts(cluster: &Cluster) -> Result<u64> {
     let pod = cluster.get(&["pod", "closed"])?;
     Ok(pod["status"]["containerStatuses"][0]["restartCount"].as_u64().unwrap_or_default())
-}
-
-fn other_plugin() -> Result<()> {
-    let demo = include_str!("../../profiles/examples/demo.toml");
-    let none = "[kubernetes]\nnetwork-plugin = \"none\"\nkube-proxy = false";
-    // The host has memory for one cluster.
-    let cluster = Cluster::boot(&(demo.replacen("[kubernetes]", none, 1) + SECOND_WORKER))?;
-    let directory = tempfile::tempdir().context("creating a directory for the image")?;
-    cli::run(["lab", "load", "--lab", cluster.lab(), &kube_router_image(directory.path())?])?;
-    let endpoint = demo.lines().find_map(|line| line.strip_prefix("address = ")).context("no address")?;
-    let server = format!("https://{}:6443", endpoint.trim_matches('"'));
-    cluster.apply(
-        &kube_router_manifest()?.replace("%APISERVER%", &server).replace("%CLUSTERCIDR%", "10.244.0.0/16"),
-    )?;
-    for node in ["w1", "w2"] {
-        cluster.node_ready(node, TIMEOUT)?;
-    }
-    cluster.apply(include_str!("echo.yaml"))?;
-    let echo = cluster.pod_ready("echo", TIMEOUT)?;
-    let address = echo["status"]["podIP"].as_str().context("the pod has no address")?;
-    get(&cluster, &format!("http://{address}:8080/"))?;
-    // By two Services: the cluster's DNS, and the pod's own.
-    get(&cluster, "http://echo/")?;
-    let client = Client::admin(&cluster.files());
-    for node in ["cp1", "w1"] {
-        let status = client.reply(node, &["status"])?;
-        ensure!(status["stage"] == "up", "{node}: {status}");
-    }
-    Ok(())
-}
-
-/// The project's own manifest, from its sources in the store.
-fn kube_router_manifest() -> Result<String> {
-    let sources = cli::component("e2e-kube-router")?
-        .join("../../../go/mod/github.com/cloudnativelabs/kube-router/v2@v2.1.0");
-    let path = sources.join("daemonset/generic-kuberouter-all-features.yaml");
-    std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
-}
-
-/// An archive as `docker save` makes it.
-fn kube_router_image(directory: &Path) -> Result<String> {
-    let shell = r#"mkdir --parents root/etc/iproute2
-        for files; do cp --recursive --no-clobber "$files/." root; done
-        for name in iptables iptables-save iptables-restore; do
-            ln --symbolic xtables-nft-multi root/usr/sbin/$name; ln --symbolic xtables-nft-multi root/usr/sbin/ip6${name#ip}
-        done
-        touch root/etc/iproute2/rt_tables
-        printf 'icmp 1 ICMP\ntcp 6 TCP\nudp 17 UDP\n' > root/etc/protocols
-        tar --create --file layer.tar --directory root .
-        digest=$(sha256sum layer.tar | cut -d ' ' -f 1)
-        echo '{"architecture":"amd64","os":"linux","config":{"Entrypoint":["kube-router"],"Env":["PATH=/usr/sbin:/usr/bin"]},
-            "rootfs":{"type":"layers","diff_ids":["sha256:'$digest'"]}}' > config.json
-        echo '[{"Config":"config.json","RepoTags":["cloudnativelabs/kube-router:latest"],"Layers":["layer.tar"]}]' > manifest.json
-        tar --create --file image.tar layer.tar config.json manifest.json"#;
-    let mut command = Command::new("sh");
-    command.args(["-ec", shell, "sh"]).current_dir(directory);
-    for component in ["e2e-files", "e2e-userland", "e2e-kube-router"] {
-        command.arg(cli::component(component)?);
-    }
-    let status = command.status().context("creating an image")?;
-    ensure!(status.success(), "creating an image ended with {status}");
-    Ok(directory.join("image.tar").to_string_lossy().into_owned())
 }

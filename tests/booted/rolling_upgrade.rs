@@ -104,14 +104,22 @@ pub fn boot_from_disks(
     description: &str,
     roles: &[&str],
 ) -> Result<(Cluster, Vec<PathBuf>)> {
+    let (cluster, updates) = boot_without_pods(directory, description, roles)?;
+    cluster.apply(WEB)?;
+    cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=5m"])?;
+    Ok((cluster, updates))
+}
+
+pub fn boot_without_pods(
+    directory: &Path,
+    description: &str,
+    roles: &[&str],
+) -> Result<(Cluster, Vec<PathBuf>)> {
     let images = text(&directory.join("images"));
     let options = ["--artifact", "disk", "--component", "kernel-um", "--component", "kubectl"];
     let updates = build(Path::new(&images), roles, &options)?;
     let options = ["--driver", "uml", "--boot", "disk", "--images", &images, "--timeout", "1200"];
-    let cluster = Cluster::boot_with(description, &options)?;
-    cluster.apply(WEB)?;
-    cluster.kubectl(&["rollout", "status", "deployment/web", "--timeout=5m"])?;
-    Ok((cluster, updates))
+    Ok((Cluster::boot_with(description, &options)?, updates))
 }
 
 /// Builds updates for `roles` from a changed copy of the checkout.

@@ -9,9 +9,10 @@ use nix::unistd::geteuid;
 
 use crate::run::{cargo, command, loud, target_dir};
 
-/// Programs that have another name than their Debian package.
-const PACKAGES: [(&str, &str); 8] = [
+/// Programs that have another name than their package.
+const PACKAGES: [(&str, &str); 9] = [
     ("e2fsck", "e2fsprogs"),
+    (HELM, "kubernetes-helm"),
     ("mkfs.btrfs", "btrfs-progs"),
     ("mkfs.vfat", "dosfstools"),
     ("mkfs.xfs", "xfsprogs"),
@@ -21,22 +22,35 @@ const PACKAGES: [(&str, &str); 8] = [
     ("wipefs", "util-linux"),
 ];
 
-/// `PATH` with the directories of system programs, which ordinary users lack in theirs.
+/// Debian lacks it.
+const HELM: &str = "helm";
+
+/// `PATH` with Helm, and with the directories of system programs, which ordinary users lack in theirs.
 pub fn search_path() -> OsString {
     let mut path = env::var_os("PATH").unwrap_or_default();
-    path.push(":/usr/sbin:/sbin");
+    path.push(":/usr/sbin:/sbin:");
+    path.push(prefix(HELM).join("bin"));
     path
+}
+
+fn package(program: &str) -> &str {
+    PACKAGES.iter().find(|(name, _)| *name == program).map_or(program, |found| found.1)
 }
 
 fn find(program: &str) -> Option<PathBuf> {
     env::split_paths(&search_path()).map(|directory| directory.join(program)).find(|path| path.is_file())
 }
 
+pub fn install(programs: &[impl AsRef<str>]) -> Result<()> {
+    if programs.iter().any(|program| program.as_ref() == HELM) {
+        from_conda_forge(HELM)?.context("rendering a chart: install helm, or micromamba")?;
+    }
+    from_debian(programs)
+}
+
 /// Installs missing programs if root runs this on a host with apt. Otherwise the error names their packages.
 pub fn from_debian(programs: &[impl AsRef<str>]) -> Result<()> {
     let missing = programs.iter().map(AsRef::as_ref).filter(|program| find(program).is_none());
-    let package =
-        |program| PACKAGES.iter().find(|(name, _)| *name == program).map_or(program, |found| found.1);
     let packages: Vec<&str> = missing.map(package).collect();
     if packages.is_empty() {
         return Ok(());
@@ -66,7 +80,7 @@ fn from_conda_forge(program: &str) -> Result<Option<PathBuf>> {
         return Ok(None);
     }
     let mut create =
-        command("micromamba", ["create", "--quiet", "--yes", "--channel", "conda-forge", program]);
+        command("micromamba", ["create", "--quiet", "--yes", "--channel", "conda-forge", package(program)]);
     loud(create.arg("--prefix").arg(prefix(program)))?;
     Ok(Some(installed))
 }

@@ -127,7 +127,7 @@ fn run_stages(args: &Args, stages: &mut Stages, results: &mut Results) -> Result
 }
 
 fn install(programs: &[impl AsRef<str>], skips: Skips) -> Result<()> {
-    match host_tools::from_debian(programs) {
+    match host_tools::install(programs) {
         Err(error) if skips.allow_skips => eprintln!("xtask: {error:#}"),
         outcome => outcome.context("preparing the host; --allow-skips runs the other tests")?,
     }

@@ -1,0 +1,32 @@
+//! Cilium, with the chart of its module.
+
+use std::process::Command;
+
+use anyhow::Result;
+use e2e::cluster::Cluster;
+use serde_json::json;
+
+use crate::pod_image::{IPTABLES, Layer, go_sources};
+use crate::site_tools::output;
+
+const FILES: &str = r#"mkdir -p run var/lib/cilium && ln -s ../run var/run
+    cp --recursive --no-preserve=mode "$1/bpf" var/lib/cilium
+    install "$1"/images/cilium/init-container.sh "$1"/plugins/cilium-cni/*.sh .
+    ln -s clang-19 usr/bin/clang"#;
+
+/// The values of docs/workloads.md.
+const DOCUMENTED: &str =
+    "kubeProxyReplacement=true,k8sServiceHost=10.77.0.10,k8sServicePort=6443,ipam.mode=kubernetes";
+/// Our image has no Envoy, and emulated machines are slow.
+const FOR_THE_LAB: &str = "image.override=cilium:1,operator.image.override=cilium:1,envoy.enabled=false,l7Proxy=false,\
+    operator.replicas=1,hubble.enabled=false";
+
+pub fn install(cluster: &Cluster) -> Result<()> {
+    let sources = go_sources("e2e-cilium", "github.com/cilium/cilium")?;
+    let layer = Layer::of(&["e2e-files", "e2e-userland", "e2e-cilium-tools", "e2e-cilium"])?;
+    layer.run(&format!("{IPTABLES}\n{FILES}"), &[&sources])?;
+    layer.load(cluster, &[("cilium:1", json!({}))])?;
+    let mut helm = Command::new("helm");
+    helm.args(["template", "cilium", "--namespace=kube-system", "--set", DOCUMENTED, "--set", FOR_THE_LAB]);
+    cluster.apply(&output(helm.arg(sources.join("install/kubernetes/cilium")))?)
+}
