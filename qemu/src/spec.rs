@@ -92,6 +92,9 @@ pub struct ForwardSpec {
 pub struct LabSpec {
     pub name: LabName,
     pub driver: DriverSpec,
+    /// Machines that run under User-mode Linux in place of `driver`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub under_uml: Vec<String>,
     /// The machines are added to its hosts when the lab starts.
     pub network: Network,
     pub machines: Vec<MachineSpec>,

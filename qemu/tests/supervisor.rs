@@ -112,6 +112,7 @@ impl Scene {
             cpu: Some(0),
         };
         let spec = LabSpec {
+            under_uml: Vec::new(),
             cloud: None,
             balancer: None,
             spares: Vec::new(),

@@ -130,8 +130,9 @@ async fn build(
     services: &[HostService],
     boot_loader: BootLoader,
 ) -> Result<Lab> {
+    let uml: Rc<dyn Driver> = Rc::new(Uml { boot_loader });
     let driver: Rc<dyn Driver> = match &spec.driver {
-        DriverSpec::Uml {} => Rc::new(Uml { boot_loader }),
+        DriverSpec::Uml {} => Rc::clone(&uml),
         DriverSpec::Qemu { program, accelerator } => {
             Rc::new(Qemu { program: program.clone(), accelerator: *accelerator })
         }
@@ -177,6 +178,7 @@ async fn build(
     let reaper = Rc::new(Reaper::start()?);
     let (mut machines, mut spares) = (Vec::new(), Vec::new());
     for machine in spec.with_spares() {
+        let driver = if spec.under_uml.contains(&machine.name) { &uml } else { &driver };
         let place = Place {
             kept: dir.machine(&machine.name),
             run: run.path.join(&machine.name),
@@ -194,7 +196,7 @@ async fn build(
         let made = Machine::new(
             machine.clone(),
             place.clone(),
-            Rc::clone(&driver),
+            Rc::clone(driver),
             Rc::clone(&reaper),
             spec.restart_line.clone(),
         )?;

@@ -34,7 +34,7 @@ pub(super) fn start(dir: &LabDir) -> Result<Vec<HostService>> {
     let spec = dir.read_spec()?;
     let boots =
         |machine: &MachineSpec| matches!(machine.boot, Boot::Firmware { network_boot_index: Some(_), .. });
-    if !spec.machines.iter().any(boots) {
+    if !spec.with_spares().any(boots) {
         return Ok(Vec::new());
     }
     let record = UpRecord::read(dir)?;

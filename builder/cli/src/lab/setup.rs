@@ -29,6 +29,8 @@ pub const NODE_API: &str = "node-api/";
 pub struct LabOptions<'a> {
     pub name: LabName,
     pub driver: DriverSpec,
+    /// These machines run under User-mode Linux, without `hardware`.
+    pub under_uml: &'a [String],
     pub hardware: HardwareArgs,
     /// Boot only these machines. Empty: all
     pub only: &'a [String],
@@ -46,7 +48,13 @@ pub fn describe(
     options: LabOptions<'_>,
     artifacts: impl Fn(&RoleName) -> Result<Artifacts>,
 ) -> Result<LabSpec> {
-    for name in options.only.iter().chain(options.data_disks.keys()).chain(options.memory.keys()) {
+    for name in options
+        .only
+        .iter()
+        .chain(options.under_uml)
+        .chain(options.data_disks.keys())
+        .chain(options.memory.keys())
+    {
         if !plan.machines.iter().any(|machine| machine.name.as_str() == name) {
             bail!("cluster {} has no machine named {name}", plan.name);
         }
@@ -59,7 +67,8 @@ pub fn describe(
             options.only.is_empty() || options.only.iter().any(|name| name == machine.name.as_str())
         })
         .collect();
-    let vcpus = (cpus::available().len() / chosen.len().max(1)).max(1);
+    let vcpus =
+        (cpus::available().len() / chosen.len().saturating_sub(options.under_uml.len()).max(1)).max(1);
     let cloud = cloud::platform(plan).map(|platform| platform.to_string());
     let balancer = balancer(plan);
     let api = balancer.as_ref().map(|it| SocketAddrV4::new(gateway(plan), it.port)).or_else(|| api(plan));
@@ -67,19 +76,18 @@ pub fn describe(
     let reserved: Vec<Ipv4Addr> = api.map(|api| *api.ip()).into_iter().chain([network.gateway]).collect();
     let spares = if options.only.is_empty() { pool::spares(plan, &reserved)? } else { Vec::new() };
     let all: Vec<_> = chosen.iter().copied().chain((plan.machines.len()..).zip(&spares)).collect();
-    // QEMU has several threads, which the host's scheduler places better.
-    let cpus = match options.driver {
-        DriverSpec::Uml {} => {
-            let parts: Vec<_> = all.iter().map(|(_, machine)| &machine.parts).collect();
-            cpus::spread(&parts, &cpus::available())
-        }
-        DriverSpec::Qemu { .. } => vec![None; all.len()],
-    };
+    let parts: Vec<_> = all.iter().map(|(_, machine)| &machine.parts).collect();
+    let cpus = cpus::spread(&parts, &cpus::available());
     let mirror = format!("http://{}:{}", network.gateway, registry::PORT);
     let mut machines = Vec::new();
     for ((index, machine), cpu) in all.iter().zip(cpus) {
-        let start = options.hardware.start(
-            &options.driver,
+        let (driver, hardware) = match options.under_uml.contains(&machine.name.to_string()) {
+            true => (&DriverSpec::Uml {}, &HardwareArgs::default()),
+            false => (&options.driver, &options.hardware),
+        };
+        let is_qemu = matches!(driver, DriverSpec::Qemu { .. });
+        let start = hardware.start(
+            driver,
             &machine.role,
             artifacts(&machine.role)?,
             options.data_disks.get(machine.name.as_str()).map_or(&[], Vec::as_slice),
@@ -91,7 +99,7 @@ pub fn describe(
         let needed = usual_mib(machine) + hardware::boot_mib(&start);
         let (boot, mut disks) = start;
         disks.retain(|disk| cloud.is_none() || disk.path.as_os_str() != CONFIG_DISK);
-        let model = matches!(options.driver, DriverSpec::Qemu { .. }).then(|| options.hardware.nic());
+        let model = is_qemu.then(|| hardware.nic());
         let cables = cables::of(plan, *index, machine, model)?;
         machines.push(MachineSpec {
             name: machine.name.to_string(),
@@ -100,10 +108,11 @@ pub fn describe(
             disks,
             mac: cables.first().context("a machine has no NIC")?.mac,
             cables,
-            nic: options.hardware.nic(),
-            bmc: options.hardware.bmc,
+            nic: hardware.nic(),
+            bmc: hardware.bmc,
             address: machine.address,
-            cpu,
+            // QEMU has several threads, which the host's scheduler places better.
+            cpu: cpu.filter(|_| !is_qemu),
             vcpus,
         });
     }
@@ -120,6 +129,7 @@ pub fn describe(
     Ok(LabSpec {
         name: options.name,
         driver: options.driver,
+        under_uml: options.under_uml.to_vec(),
         network,
         spares: machines.split_off(chosen.len()),
         machines,
@@ -210,6 +220,7 @@ mod tests {
         LabOptions {
             name: "demo".parse().unwrap(),
             driver: DriverSpec::Uml {},
+            under_uml: &[],
             hardware: HardwareArgs::default(),
             only,
             data_disks: BTreeMap::new(),

@@ -75,6 +75,9 @@ pub struct Args {
     /// Driver of the machines. Default: qemu where KVM works, or else uml
     #[arg(long, value_enum)]
     pub(super) driver: Option<driver::Kind>,
+    /// Run this machine under User-mode Linux while the others have QEMU; repeat for more. Without KVM, control planes need it most
+    #[arg(long, value_name = "MACHINE")]
+    pub(super) uml: Vec<String>,
     #[command(flatten)]
     pub(super) hardware: HardwareArgs,
     /// QEMU program, or directory with unpacked Debian packages. Default: the locked QEMU
@@ -190,6 +193,7 @@ pub(super) fn boot(
         driver: prepare(args, &plan, &images, &labs, context)?,
         hardware: args.hardware.clone(),
         only: &args.only,
+        under_uml: &args.uml,
         data_disks,
         memory: args.memory.iter().cloned().collect(),
         capture: args.capture,
@@ -276,7 +280,7 @@ fn prepare(args: &Args, plan: &Plan, images: &Path, labs: &Labs, context: &Conte
     let qemu = driver::Wanted { named: args.qemu.as_deref(), hardware: &args.hardware };
     let driver = driver::choose(kind, qemu, images.join(freshness::UML_KERNEL.1).exists(), context)?;
     if let Some(refresh) = refresh {
-        refresh.make(matches!(driver, DriverSpec::Uml {}), context)?;
+        refresh.make(matches!(driver, DriverSpec::Uml {}) || !args.uml.is_empty(), context)?;
     }
     Ok(driver)
 }
