@@ -9,6 +9,7 @@ rules:
   # Patches send a claim without room back to the scheduler.
   - { apiGroups: [""], resources: [nodes, persistentvolumeclaims], verbs: [get, list, watch, patch] }
   - { apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, update, delete] }
+  - { apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch] }
   - { apiGroups: [""], resources: [events], verbs: [create, patch] }
   - { apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [get, list, watch] }
 ---
@@ -111,3 +112,4 @@ metadata:
 provisioner: rancher.io/local-path
 volumeBindingMode: WaitForFirstConsumer
 reclaimPolicy: Delete
+allowVolumeExpansion: true

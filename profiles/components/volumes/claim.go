@@ -35,7 +35,7 @@ func createForClaim(ctx context.Context, path string, size int64) error {
 		err = create(path, size)
 	}
 	if err != nil {
-		report(ctx, client, reference, fmt.Errorf("on %s: %w", claim.Annotations[selectedNode], err))
+		report(ctx, client, reference, "ProvisioningFailed", fmt.Errorf("on %s: %w", claim.Annotations[selectedNode], err))
 	}
 	if errors.Is(err, errNoRoom) {
 		if err := reschedule(ctx, client, claim); err != nil {

@@ -52,6 +52,22 @@ func create(path string, size int64) error {
 	return v.directory.Chmod(0o777)
 }
 
+// grow raises the quota of a volume. Without room, it keeps the size from before.
+func grow(path string, before, size int64) error {
+	v, err := openVolume(path)
+	if err != nil {
+		return err
+	}
+	defer v.directory.Close()
+	if err := v.limit(size); err != nil {
+		return err
+	}
+	if err := checkSpace(filepath.Dir(path)); err != nil {
+		return errors.Join(err, v.limit(before))
+	}
+	return nil
+}
+
 // remove deletes a volume with its files. It may be gone already.
 func remove(path string) error {
 	v, err := openVolume(path)
@@ -91,7 +107,8 @@ func (v *volume) limit(size int64) error {
 	}
 	blocks := uint64((size + quotaBlock - 1) / quotaBlock)
 	var disk unix.Statfs_t
-	if err := unix.Fstatfs(int(v.directory.Fd()), &disk); err != nil {
+	// The volume itself reports its quota.
+	if err := unix.Statfs(filepath.Dir(v.directory.Name()), &disk); err != nil {
 		return err
 	}
 	files := shareOfInodes(uint64(size), disk.Blocks*uint64(disk.Bsize), disk.Files)
@@ -134,7 +151,12 @@ func checkSpace(parent string) error {
 		quotas = append(quotas, found)
 	}
 	blockSize := uint64(disk.Bsize)
-	if missing := missingSpace(disk.Blocks*blockSize, disk.Bavail*blockSize, quotas); missing > 0 {
+	shared := disk.Blocks * blockSize
+	// A disk of their own needs no reserve for images and logs.
+	if _, err := os.Stat(filepath.Join(parent, "lost+found")); err == nil {
+		shared = 0
+	}
+	if missing := missingSpace(shared, disk.Bavail*blockSize, quotas); missing > 0 {
 		return fmt.Errorf("%w: %d MiB more are needed", errNoRoom, (missing+1<<20-1)>>20)
 	}
 	return nil

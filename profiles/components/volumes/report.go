@@ -12,13 +12,13 @@ import (
 
 // report shows the reason of a failure in `kubectl describe pvc`, where local-path-provisioner only
 // says that its helper pod has timed out.
-func report(ctx context.Context, client kubernetes.Interface, claim v1.ObjectReference, reason error) {
+func report(ctx context.Context, client kubernetes.Interface, claim v1.ObjectReference, kind string, reason error) {
 	now := metav1.Now()
 	event := &v1.Event{
 		ObjectMeta:     metav1.ObjectMeta{GenerateName: claim.Name + ".", Namespace: claim.Namespace},
 		InvolvedObject: claim,
 		Type:           v1.EventTypeWarning,
-		Reason:         "ProvisioningFailed",
+		Reason:         kind,
 		Message:        reason.Error(),
 		Source:         v1.EventSource{Component: "local-storage"},
 		FirstTimestamp: now,
