@@ -30,7 +30,7 @@ pub struct Args {
     media: Vec<Medium>,
     #[command(flatten)]
     kubernetes: KubernetesArgs,
-    /// Use the `kernel-arguments`, `guest-agents` and lock of the cluster in this directory
+    /// Use the `kernel-arguments`, extensions and lock of the cluster in this directory
     #[arg(long, value_name = "DIR")]
     cluster: Option<PathBuf>,
     /// Compile faster, into larger programs. For development
@@ -129,11 +129,30 @@ pub fn add_cluster(
 ) -> anyhow::Result<()> {
     let Some(cluster) = cluster else { return Ok(()) };
     add_settings(&mut build.profiles, &directory::read_plan(cluster, &context.catalog()?)?)?;
-    own::apply(build, cluster)
+    use_lock(build, cluster)
+}
+
+pub fn use_lock(build: &mut BuildContext, cluster: &Path) -> anyhow::Result<()> {
+    own::apply(build, cluster)?;
+    match unlocked(build) {
+        Some(name) => {
+            anyhow::bail!("{name} is new or has changed: run slipway lock --cluster {}", cluster.display())
+        }
+        None => Ok(()),
+    }
+}
+
+/// An extension's component that the lock lacks.
+pub fn unlocked(build: &BuildContext) -> Option<&ComponentName> {
+    let is_unlocked = |component| build.lock.component_packages(component).is_err();
+    build.profiles.optional_components().find(|name| build.profiles.component(name).is_ok_and(is_unlocked))
 }
 
 pub fn add_settings(profiles: &mut Profiles, plan: &Plan) -> anyhow::Result<()> {
-    profiles.roles.values_mut().try_for_each(|role| role.add_system(&plan.system))
+    profiles.roles.values_mut().for_each(|role| role.add_system(&plan.system));
+    plan.extensions.own.iter().try_for_each(|extension| profiles.define(extension))?;
+    plan.extensions.all().for_each(|extension| profiles.extend_roles(extension));
+    Ok(())
 }
 
 pub fn roles_of(plan: &Plan) -> Vec<String> {

@@ -50,8 +50,8 @@ impl Context {
     /// The roles and add-ons of the profiles. Needs no store.
     pub fn catalog(&self) -> anyhow::Result<Catalog> {
         let Some(root) = self.checkout()? else { return Ok(Catalog::shipped()?) };
-        let Profiles { roles, addons, .. } = Profiles::load(&root)?;
-        Ok(Catalog { roles, addons })
+        let Profiles { roles, addons, extensions, .. } = Profiles::load(&root)?;
+        Ok(Catalog { roles, addons, extensions })
     }
 
     /// The user's options for downloads.

@@ -42,7 +42,10 @@ fn of_cluster(cluster: &Path, args: &Args, context: &Context) -> Result<()> {
         cluster.join(PLAN).is_file(),
         "{name} has no {PLAN}: name the directory that slipway cluster new made"
     );
-    let report = own::renew(context.build(context.options())?, cluster, &args.keep, &args.archive_keys)?;
+    let mut build = context.build(context.options())?;
+    let plan = fleet::cluster::directory::read_plan(cluster, &context.catalog()?)?;
+    crate::build::add_settings(&mut build.profiles, &plan)?;
+    let report = own::renew(build, cluster, &args.keep, &args.archive_keys)?;
     print(&report, cluster, context);
     ensure!(report.kept.keys().all(|name| args.keep.contains(name)), Exit(EXIT_PARTLY));
     Ok(())

@@ -27,7 +27,7 @@ pub fn qemu() -> io::Result<()> {
     Err(Command::new(GuestAgent::Qemu.program()).args(options).arg(port).exec())
 }
 
-/// Machines have no udev, which would link the port by its name.
+/// No rule of udev links the port by its name.
 fn qemu_port() -> Option<PathBuf> {
     let is_of_agent = |port: &fs::DirEntry| {
         fs::read_to_string(port.path().join("name")).is_ok_and(|name| name.trim() == "org.qemu.guest_agent.0")

@@ -14,15 +14,20 @@ use node_common::paths;
 
 use crate::machine::{self, MachineError};
 
+/// Has a file for each extension of the image, with its kernel modules.
+const EXTENSIONS: &str = "/usr/share/slipway/extensions";
 /// Some sysctls appear later, with their module or interface.
 const RETRY: Duration = Duration::from_secs(10);
 
 pub fn run() -> Result<(), MachineError> {
     let mut notifier = Notifier::from_environment();
     let system = machine::load_plain()?.system;
-    let mut lasting = load_modules(&system.kernel_modules);
+    let lists =
+        fs::read_dir(EXTENSIONS).into_iter().flatten().flatten().flat_map(|it| fs::read_to_string(it.path()));
+    let of_extensions = lists.flat_map(|list| Vec::from_iter(list.lines().map(str::to_owned)));
+    let mut lasting = load_modules(&Vec::from_iter(of_extensions.chain(system.kernel_modules.clone())));
     let cmdline = fs::read_to_string("/proc/cmdline").unwrap_or_default();
-    lasting.extend(missing_in_image(&system, &cmdline, |program| Path::new(program).exists()));
+    lasting.extend(missing_in_image(&system, &cmdline, |name| Path::new(EXTENSIONS).join(name).exists()));
     let sysctls = Sysctls { kernel: Path::new("/proc/sys"), originals: Path::new(paths::OWN_SYSCTLS) };
     lasting.extend(sysctls.restore_others(&system.sysctls));
     if !system.kexec {
@@ -63,9 +68,8 @@ fn missing_in_image(system: &System, cmdline: &str, exists: impl Fn(&str) -> boo
     let arguments = system.kernel_arguments.iter().map(String::as_str);
     let arguments =
         arguments.filter(|argument| cmdline.split_ascii_whitespace().all(|word| word != *argument));
-    let agents =
-        system.guest_agents.iter().filter(|agent| !exists(agent.program())).map(|agent| agent.name());
-    let missing = arguments.chain(agents).collect::<Vec<_>>().join(" ");
+    let missing =
+        arguments.chain(system.all_extensions().filter(|name| !exists(name))).collect::<Vec<_>>().join(" ");
     (!missing.is_empty())
         .then(|| format!("this image lacks {missing}: upgrade to one of slipway build --cluster"))
 }

@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod config;
 pub mod debug;
 pub mod devices;
+pub mod disks;
 pub(crate) mod efi;
 pub mod enrol;
 pub mod etcd;
@@ -15,7 +16,9 @@ pub mod guest;
 pub(crate) mod health;
 pub mod host_name;
 pub(crate) mod icmp;
+pub mod initiator;
 pub mod inspect;
+pub mod install;
 pub mod keepalived;
 pub mod kernel_settings;
 pub mod kubelet;
@@ -42,6 +45,7 @@ pub(crate) mod fixture;
 
 use std::process::ExitCode;
 
+use machine_config::volumes::VolumeName;
 use node_common::process::{self, Outcome};
 
 fn find(name: &str) -> Option<fn() -> Outcome> {
@@ -50,14 +54,16 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
         "cluster" => Some(|| Ok(cluster::run()?)),
         "config" => Some(|| Ok(config::run()?)),
         "devices" => Some(|| Ok(devices::run()?)),
-        "disks" => Some(|| Ok(storage::serve()?)),
+        "disks" => Some(|| Ok(disks::run()?)),
         "enrol" => Some(|| Ok(enrol::run()?)),
         "etcd" => Some(|| Ok(etcd::run()?)),
+        "etcd-volume" => Some(|| storage::own_disk::run(&[VolumeName::Etcd])),
         "failover" => Some(|| Ok(failover::run()?)),
         "firewall" => Some(|| firewall::run()),
         "host-name" => Some(|| Ok(host_name::run()?)),
+        "initiator" => Some(initiator::run),
         "inspect" => Some(|| Ok(inspect::run()?)),
-        "install" => Some(|| Ok(storage::install::run()?)),
+        "install" => Some(|| Ok(install::run()?)),
         "storage" => Some(|| Ok(storage::run()?)),
         "kernel-settings" => Some(|| Ok(kernel_settings::run()?)),
         "kexec" => Some(|| Ok(update::kexec::run()?)),
@@ -66,6 +72,7 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
         "logind" => Some(|| Ok(logind::run()?)),
         "member" => Some(|| Ok(member::run()?)),
         "network" => Some(|| Ok(network::run()?)),
+        "node-volumes" => Some(|| storage::own_disk::run(&[VolumeName::Containerd, VolumeName::Local])),
         "pstore" => Some(|| {
             pstore::run();
             Ok(())

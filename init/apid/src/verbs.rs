@@ -21,6 +21,7 @@ use super::chain;
 use super::config;
 use super::error::ApiError;
 use super::host::certificates::ExpiringCert;
+use super::host::disk_health;
 use super::host::disks::describe;
 use super::host::netlink;
 use super::host::observe::Host;
@@ -250,7 +251,11 @@ impl Api {
         // Without the agent, the kernel's view is still useful.
         let contents: Vec<DiskContent> = self.disks.ask(&DisksRequest::List).await.unwrap_or_default();
         let mut disks = self.read_host(|host| host.disks()).await?;
-        disks.iter_mut().for_each(|disk| describe(disk, &contents));
+        let mut health = self.read_host(|host| host.disk_health()).await?;
+        for disk in &mut disks {
+            describe(disk, &contents);
+            disk.health = health.remove(&disk.name);
+        }
         Ok(Disks { disks })
     }
 
@@ -325,6 +330,7 @@ impl Api {
         // After the config: a config is on trial before it is active.
         let trial = self.read_host(|host| host.text(paths::CONFIG_TRIAL)).await?;
         let time_servers = self.read_host(|host| host.text(paths::TIME_SERVERS)).await?;
+        let disks = self.read_host(|host| host.disk_health()).await?;
         let debugged = self.read_host(|host| host.text(paths::DEBUG_USED)).await?;
         let wanted: Vec<&ServiceView> = views.iter().filter(|view| view.wanted).collect();
         let good = |view: &&&ServiceView| view::state(view.state).is_good();
@@ -343,6 +349,7 @@ impl Api {
             alarms: view::alarms(&views)
                 .into_iter()
                 .chain(self.certificates().await?.iter().filter_map(|found| found.alarm(Timestamp::now())))
+                .chain(disks.iter().filter_map(disk_health::alarm))
                 .chain(view::clock_alarm(node_sys::clock::is_synchronised(), &time_servers))
                 .chain((!debugged.is_empty()).then(|| Alarm { service: "debug".to_owned(), text: debugged }))
                 .collect(),
@@ -410,6 +417,7 @@ impl Api {
             pressure: self.read_host(|host| host.pressure()).await?,
             memory: self.read_host(|host| host.memory()).await?,
             cpu: self.read_host(|host| host.cpu()).await?,
+            disks: self.read_host(|host| host.disk_health()).await?,
             logs: self.log_counters().await,
             certificates: self.certificates().await?,
             clock_is_synchronised: node_sys::clock::is_synchronised(),

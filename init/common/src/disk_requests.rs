@@ -5,6 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 pub const SOCKET: &str = "/run/slipway/disks/socket";
+/// JSON with the health of disks, by their names.
+pub const HEALTH: &str = "/run/slipway/disks/health";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -22,6 +22,22 @@ pub fn below(target: &Path) -> io::Result<Option<PathBuf>> {
     Ok(Some(device))
 }
 
+/// False for devices of storage drivers. They have the data of pods, and reads wait while their server is away.
+#[must_use]
+pub fn is_local(device: &Path) -> bool {
+    let path = fs::canonicalize(device).unwrap_or_default();
+    let (text, name) = (path.to_string_lossy(), device.file_name().unwrap_or_default().to_string_lossy());
+    let is_iscsi = text.contains("/platform/host") && text.contains("/session");
+    let mut controllers =
+        fs::read_dir(disk_of(&path).unwrap_or(&path).join("device")).into_iter().flatten().flatten();
+    let is_fabric = |path: PathBuf| path.iter().any(|part| part == "nvme-fabrics");
+    let is_remote_nvme =
+        name.starts_with("nvme") && controllers.any(|it| fs::canonicalize(it.path()).is_ok_and(is_fabric));
+    !is_iscsi
+        && !is_remote_nvme
+        && !["dm-", "loop", "nbd", "rbd", "drbd"].iter().any(|kind| name.starts_with(kind))
+}
+
 /// The disk of a partition, or `None` if `device` is a disk itself.
 #[must_use]
 pub fn disk_of(device: &Path) -> Option<&Path> {

@@ -29,6 +29,7 @@ pub mod snapshot_store;
 pub mod span;
 pub mod system;
 pub mod time_server;
+pub mod volumes;
 
 pub use admission::{Refusal, admit};
 pub use machine::{MachineConfig, PlainConfig};

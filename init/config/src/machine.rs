@@ -26,6 +26,7 @@ use crate::registry::Registries;
 use crate::snapshot_store::SnapshotStore;
 use crate::span::Span;
 use crate::system::System;
+use crate::volumes::Volumes;
 use crate::{families, is_default, mac};
 
 /// The newest schema that this crate reads.
@@ -62,6 +63,8 @@ pub struct MachineConfig {
     /// The blank disk that the machine partitions on its first boot. Default: the only one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSelector>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub volumes: Volumes,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<Log>,
     /// For machines that run containerd.
@@ -80,6 +83,8 @@ pub struct MachineConfig {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct PlainConfig {
+    #[serde(default)]
+    pub volumes: Volumes,
     #[serde(default)]
     pub install: bool,
     pub header: Header,
@@ -380,8 +385,8 @@ impl MachineConfig {
     }
 
     pub fn plain(&self) -> PlainConfig {
-        let Self { install, header, network, system, cluster, .. } = self.clone();
-        PlainConfig { install, header, network, system, cluster }
+        let Self { volumes, install, header, network, system, cluster, .. } = self.clone();
+        PlainConfig { volumes, install, header, network, system, cluster }
     }
 }
 

@@ -32,6 +32,10 @@ pub struct System {
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["intel_iommu=on", "console=ttyS1,115200"]))]
     pub kernel_arguments: Vec<String>,
+    /// [Extensions](extensions.md) by name, or by the path of your own file. A part of the image, like `kernel-arguments`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(example = ["storage"]))]
+    pub extensions: BTreeSet<String>,
     /// `"qemu"` (libvirt, Proxmox, OpenStack) or `"vmware"`. A part of the image, like `kernel-arguments`.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["qemu"]))]
@@ -63,7 +67,7 @@ pub enum GuestAgent {
 }
 
 impl GuestAgent {
-    /// The name of its component and of its service.
+    /// The name of its extension.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -87,20 +91,18 @@ impl System {
         *self == Self::default()
     }
 
+    /// With the guest agents.
+    pub fn all_extensions(&self) -> impl Iterator<Item = &str> {
+        self.extensions
+            .iter()
+            .map(String::as_str)
+            .chain(self.guest_agents.iter().map(|agent| -> &str { agent.name() }))
+    }
+
     /// The optional components that an image needs for these settings.
     #[must_use]
     pub fn components(&self) -> BTreeSet<String> {
-        self.guest_agents
-            .iter()
-            .map(|agent| agent.name().to_owned())
-            .chain(self.platform.map(Platform::component))
-            .collect()
-    }
-
-    /// Whether [`Self::components`] may have this name.
-    #[must_use]
-    pub fn is_optional_component(name: &str) -> bool {
-        [GuestAgent::Qemu, GuestAgent::Vmware].iter().any(|agent| agent.name() == name)
+        self.all_extensions().map(str::to_owned).chain(self.platform.map(Platform::component)).collect()
     }
 }
 

@@ -37,14 +37,22 @@ fn services_that_run_as_root_are_listed_with_a_reason() {
         "containerd",
         "debug",
         "disks",
+        "etcd-volume",
         "image-seed",
+        "initiator",
         "install",
+        "iscsid",
         "kernel-settings",
         "kexec",
         "kubelet",
+        "lvm",
+        "multipathd",
+        "node-volumes",
         "open-vm-tools",
         "qemu-guest-agent",
         "storage",
+        "udev",
+        "udev-trigger",
         "update",
     ];
     assert_eq!(names(&table().units, |unit| unit.user.is_none()), root);
@@ -70,12 +78,18 @@ fn only_services_that_run_containers_run_without_a_sandbox() {
     let units = &table.units;
     assert_eq!(names(units, |unit| unit.sandbox.privileged), ["containerd", "debug", "kexec", "kubelet"]);
     let sandboxed = |unit: &Unit| !unit.sandbox.privileged;
-    assert_eq!(names(units, |unit| sandboxed(unit) && !unit.sandbox.private_tmp), ["disks", "storage"]);
+    assert_eq!(
+        names(units, |unit| sandboxed(unit) && !unit.sandbox.private_tmp),
+        ["disks", "etcd-volume", "iscsid", "node-volumes", "storage"]
+    );
     let calls = |calls| move |unit: &Unit| unit.sandbox.system_calls.contains(&calls);
     assert_eq!(names(units, calls(SystemCalls::Clock)), ["clock"]);
     assert_eq!(names(units, calls(SystemCalls::HostName)), ["host-name"]);
     assert_eq!(names(units, calls(SystemCalls::Modules)), ["devices", "kernel-settings"]);
-    assert_eq!(names(units, calls(SystemCalls::Mounts)), ["install", "storage"]);
+    assert_eq!(
+        names(units, calls(SystemCalls::Mounts)),
+        ["etcd-volume", "install", "node-volumes", "storage"]
+    );
 }
 
 fn markdown() -> String {

@@ -8,17 +8,19 @@ use std::path::Path;
 use machine_config::service::{ServiceSpec, Table, layout};
 
 /// Services without a start timeout, and what they may wait for.
-const WITHOUT_TIMEOUT: [(&str, &str); 15] = [
+const WITHOUT_TIMEOUT: [(&str, &str); 17] = [
     ("clock", "a time server"),
     ("cluster", "the API server"),
     ("config", "a config disk"),
     ("devices", "slow disk controllers"),
     ("enrol", "an operator who approves the machine"),
     ("etcd", "a quorum"),
+    ("etcd-volume", "a disk, or its repair"),
     ("image-seed", "a slow disk"),
     ("install", "a slow disk"),
     ("kube-apiserver", "etcd"),
     ("member", "an operator, or room in its pool"),
+    ("node-volumes", "a disk, or its repair"),
     ("storage", "a disk, or its repair"),
     ("wait-api", "the API server"),
     ("wait-etcd", "etcd"),

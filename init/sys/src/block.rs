@@ -12,6 +12,7 @@ const BLKPG_RESIZE_PARTITION: libc::c_int = 3;
 const BLKRRPART: u64 = 0x125f;
 const BLKSSZGET: u64 = 0x1268;
 const BLKGETSIZE64: u64 = 0x8008_1272;
+const FITRIM: u64 = 0xc018_5879;
 const EXT4_IOC_RESIZE_FS: u64 = 0x4008_6610;
 
 /// Opens a disk that nothing uses: EBUSY while it or a partition is mounted, swap space, or part of another device. Nothing
@@ -24,6 +25,15 @@ pub fn open_exclusively(disk: &Path) -> io::Result<File> {
 pub fn grow_ext4(directory: &File, blocks: u64) -> io::Result<()> {
     // SAFETY: EXT4_IOC_RESIZE_FS reads one u64, which `blocks` is.
     checked(unsafe { libc::ioctl(directory.as_raw_fd(), EXT4_IOC_RESIZE_FS as _, &raw const blocks) })
+}
+
+/// Discards the free blocks of the file system that `directory` is in. Returns their bytes.
+pub fn trim(directory: &File) -> io::Result<u64> {
+    // `struct fstrim_range`: start, length, shortest extent.
+    let mut range = [0, u64::MAX, 0];
+    // SAFETY: FITRIM reads and writes three u64, which `range` is.
+    checked(unsafe { libc::ioctl(directory.as_raw_fd(), FITRIM as _, &raw mut range) })?;
+    Ok(range[1])
 }
 
 /// Makes the kernel read the partition table again; EBUSY while a partition is in use.

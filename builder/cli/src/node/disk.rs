@@ -135,6 +135,7 @@ mod tests {
             serial: Some(format!("S-{name}")),
             holds: holds.map(str::to_owned),
             user: user.map(str::to_owned),
+            health: None,
             holders: Vec::new(),
             partitions: vec![partition],
             read_bytes: 0,

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use fleet::node::ApiRequest;
 use node_api::Verb;
-use node_api::reply::{Disk, Disks};
+use node_api::reply::{Disk, DiskHealth, Disks};
 
 use super::show::{self, bytes};
 use super::table::Cell;
@@ -16,12 +16,18 @@ pub struct Args {
     target: TargetArgs,
 }
 
-const HEAD: [&str; 8] = ["NAME", "SIZE", "HOLDS", "USED BY", "MODEL", "SERIAL", "READ", "WRITTEN"];
+const HEAD: [&str; 9] = ["NAME", "SIZE", "HOLDS", "USED BY", "MODEL", "SERIAL", "READ", "WRITTEN", "HEALTH"];
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     show::table::<Disks>(&args.target, context, &ApiRequest::new(Verb::Disks), &HEAD, |reply| {
         reply.disks.iter().flat_map(rows).collect()
     })
+}
+
+fn health(health: &DiskHealth) -> String {
+    let figures = [(health.wear_percent, "% worn"), (health.errors, "errors"), (health.celsius, "°C")];
+    let figures = figures.into_iter().filter_map(|(value, unit)| Some(format!(", {} {unit}", value?)));
+    format!("{}{}", if health.failing { "FAILING" } else { "passed" }, String::from_iter(figures))
 }
 
 fn rows(disk: &Disk) -> Vec<Vec<Cell>> {
@@ -36,6 +42,7 @@ fn rows(disk: &Disk) -> Vec<Vec<Cell>> {
         text(&disk.serial).into(),
         bytes(disk.read_bytes).into(),
         bytes(disk.written_bytes).into(),
+        disk.health.as_ref().map(health).unwrap_or_default().into(),
     ]];
     rows.extend(disk.partitions.iter().map(|partition| {
         vec![

@@ -12,7 +12,6 @@ use fleet::rollout::{Fleet, Report};
 use images::build::BuildContext;
 use images::bundle::Bundle;
 use images::emit::Medium;
-use images::lock::own;
 use images::make::{Order, make};
 
 use super::runtime;
@@ -60,7 +59,7 @@ impl BuildArgs {
         let signer = Some(Arc::new(keys::load_signing_key(self.key.as_deref())?));
         let order = Order { signer, ..order(&plan, Medium::Update, &self.out)? };
         let mut build = prepare(&plan, minor, context)?;
-        own::apply(&mut build, cluster)?;
+        build::use_lock(&mut build, cluster)?;
         freshness::forget(&order)?;
         make(&Arc::new(build), &order, &|_| ())?;
         order
@@ -82,7 +81,11 @@ impl BuildArgs {
             let plan = directory::read_plan(cluster, &context.catalog()?)?;
             let order =
                 Order { components: Rehearsal::components()?, ..order(&plan, Medium::Disk, &images)? };
-            make(&Arc::new(prepare(&plan, minor, context)?), &order, &|_| ())?;
+            let mut older = prepare(&plan, minor, context)?;
+            if build::unlocked(&older).is_some() {
+                build::use_lock(&mut older, cluster)?;
+            }
+            make(&Arc::new(older), &order, &|_| ())?;
         }
         let upgraded = Rehearsal { cluster, images, key: self.key.as_deref() }.run(context, |lab, site| {
             let mut target = Target::load(lab, None, &[], site)?;

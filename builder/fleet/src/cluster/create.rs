@@ -58,6 +58,7 @@ pub fn create_with(
 /// Writes a description with the files that it names.
 pub(super) fn write_description(directory: &Path, plan: &Plan, text: &str) -> Result<()> {
     directory::write_plan(directory, text)?;
+    plan.extensions.write(directory)?;
     let manifests = plan.manifests.iter().map(|file| (&file.path, &file.text));
     let mut files = manifests.chain(plan.files.texts.iter().map(|(path, text)| (path, text)));
     files.try_for_each(|(path, text)| {

@@ -26,7 +26,7 @@ const NAMES: [(&str, &str); 14] = [
     ("role.etcd.snapshot-store", "etcd.snapshot-store"),
 ];
 /// Sections with values that may be shown. Others have keys, or credentials in URLs.
-const PUBLIC: [&str; 10] = [
+const PUBLIC: [&str; 11] = [
     "network",
     "system",
     "programs",
@@ -34,6 +34,7 @@ const PUBLIC: [&str; 10] = [
     "disk",
     "install",
     "wipe",
+    "volumes",
     "role.control-plane.addons",
     "role.etcd.quota",
     "role.etcd.snapshot-every",

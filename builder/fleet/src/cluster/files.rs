@@ -20,6 +20,7 @@ const DNS_CONFIG_MAP: &str = "coredns-custom";
 /// Completes `plan` with the files below `directory`.
 pub fn read(directory: &Path, plan: &mut Plan) -> Result<()> {
     manifests::read(directory, &mut plan.manifests)?;
+    plan.extensions.read(directory)?;
     let files = plan.files.clone();
     let size: u64 =
         files.paths().filter_map(|name| directory.join(name).metadata().ok()).map(|file| file.len()).sum();

@@ -65,6 +65,7 @@ pub fn configs(
             schema: SCHEMA,
             install: machine.install,
             wipe: machine.wipe,
+            volumes: machine.volumes.clone(),
             header: Header {
                 cluster: plan.name.clone(),
                 cluster_id: secrets.cluster_id.clone(),
@@ -77,7 +78,7 @@ pub fn configs(
                 expires,
             },
             network: plan.network.of(machine),
-            system: plan.system.clone(),
+            system: plan.system_of(machine),
             cluster: seen_by(machine, &cluster),
             api: node_api.server(&plan.network.member(machine), plan.lifetimes.authority_days, now)?,
             parts: part_configs(machine, plan, manifests.as_ref(), secrets, serial)?,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use machine_config::link::Traffic;
 use machine_config::machine::Header;
+use machine_config::volumes::VolumeName;
 use machine_config::{MachineConfig, MachineName, Part};
 
 use super::description::PlannedMachine;
@@ -91,6 +92,11 @@ pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
                 "{name} cannot change its role from {} to {}: {again}",
                 old.header.role, machine.role
             ));
+        }
+        for volume in VolumeName::ALL {
+            if old.volumes.get(volume).is_some() != machine.volumes.get(volume).is_some() {
+                found.push(format!("{name} cannot move the volume {volume} from or to its first disk: remove the machine from cluster.toml, apply with --reset, and then add it again"));
+            }
         }
         let member = plan.network.member(machine);
         let (from, to) = (old.address_for(Traffic::Etcd), member.address_for(Traffic::Etcd));

@@ -85,6 +85,9 @@ pub(super) fn part(info: &ImageInfo, rest: &Manifest) -> Result<(Part, String)> 
     if !info.role.kernel_arguments.is_empty() {
         add(&format!("{HOME}/kernel-arguments"), info.role.kernel_arguments.join("\n"))?;
     }
+    for (name, modules) in &info.role.extensions {
+        add(&format!("{HOME}/extensions/{name}"), modules.join("\n"))?;
+    }
     let (passwd, group) = users(info.services);
     add("/etc/passwd", passwd)?;
     add("/etc/group", group)?;

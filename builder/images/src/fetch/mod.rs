@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use machine_config::system::GuestAgent;
 use progress::{Amount, Outcome};
 
 use crate::build::BuildContext;
@@ -43,8 +42,10 @@ impl<'a> Sources<'a> {
     /// All that a release is made of, and all that its users can build and boot. Nothing of Slipway's own tests.
     pub fn of_release(profiles: &'a Profiles) -> Result<Self> {
         let roles: Vec<String> = profiles.roles.keys().cloned().collect();
-        let agents = [GuestAgent::Qemu, GuestAgent::Vmware].map(GuestAgent::name);
-        let components = RELEASE_COMPONENTS.iter().chain(&agents).map(|name| name.parse());
+        let components = RELEASE_COMPONENTS
+            .iter()
+            .map(|name| name.parse())
+            .chain(profiles.optional_components().cloned().map(Ok));
         let components = components.collect::<Result<Vec<_>, _>>()?;
         Self::named(profiles, &roles, &components, &RELEASE_TOOLS.map(str::to_owned))
     }

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use image_format::Digest;
-use machine_config::system::System;
 use progress::{Amount, Outcome};
 use serde::Serialize;
 
@@ -94,7 +93,10 @@ pub fn renew(mut build: BuildContext, cluster: &Path, keep: &[String], keys: &[P
     let mut profiles = shipped_profiles.clone();
     go_patches::apply(&mut profiles, &modules, &build.store)?;
     for (name, set) in &mut components {
-        set.inputs = component_inputs(profiles.component(name)?)?.unwrap_or(set.inputs);
+        let component = profiles.component(name)?;
+        if suite_of(component).is_none() {
+            set.inputs = component_inputs(component)?.unwrap_or(set.inputs);
+        }
     }
     let tools = shipped.tools.iter().map(|(name, set)| Ok((name.clone(), shipped.resolution(set)?)));
     let lock =
@@ -102,7 +104,7 @@ pub fn renew(mut build: BuildContext, cluster: &Path, keep: &[String], keys: &[P
     let versions = |lock| versions(lock, &shipped_profiles, &debian);
     let changed = changes(&versions(before)?, &versions(&lock)?);
     // A new date alone would rebuild all images.
-    if !changed.is_empty() || before.base != base {
+    if !changed.is_empty() || before.base != base || before.components != lock.components {
         if let Some(old) = &stored {
             old.save(&cluster.join(BACKUP))?;
         }
@@ -114,8 +116,9 @@ pub fn renew(mut build: BuildContext, cluster: &Path, keep: &[String], keys: &[P
 /// The components from Debian that images can have.
 fn from_debian(profiles: &Profiles) -> Result<Vec<&Component>> {
     let needed = compose::needs(&profiles.roles.keys().cloned().collect::<Vec<_>>(), profiles)?;
-    let is_used =
-        |it: &&Component| needed.contains(&it.name) || System::is_optional_component(it.name.as_str());
+    let is_used = |it: &&Component| {
+        needed.contains(&it.name) || profiles.optional_components().any(|name| *name == it.name)
+    };
     Ok(profiles
         .components
         .values()
@@ -155,10 +158,12 @@ impl Renewal<'_> {
         let mut sets: BTreeMap<_, _> = sets.collect::<Result<_>>()?;
         for component in components {
             let packages = self.attempt(component.name.as_str(), || resolve(&universe, component));
-            if let Some((set, packages)) = sets.get_mut(&component.name).zip(packages) {
-                set.packages = packages;
+            if let Some((inputs, packages)) = component_inputs(component)?.zip(packages) {
+                sets.insert(component.name.clone(), Resolution { inputs, packages });
             }
         }
+        // The description may have lost an extension.
+        sets.retain(|name, _| profiles.components.contains_key(name));
         let mut suites = lock.suites.clone();
         for (name, mut suite) in read {
             let sources = [Some(shipped), Some(lock).filter(|_| !self.kept.is_empty())];

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 pub mod addon;
 pub mod component;
+pub mod extension;
 mod kubernetes;
 pub mod name;
 pub mod role;
@@ -18,6 +19,7 @@ pub mod tools;
 
 pub use addon::Addons;
 pub use component::{Component, Source};
+pub use extension::{Extension, Extensions};
 pub use name::{ComponentName, Suite, ToolSetName};
 pub use role::{Role, RoleFile, Roles};
 pub use tools::ToolSet;
@@ -31,6 +33,7 @@ pub struct Profiles {
     /// With includes resolved.
     pub roles: Roles,
     pub addons: Addons,
+    pub extensions: Extensions,
     pub services: BTreeMap<String, ServiceSpec>,
 }
 
@@ -39,12 +42,13 @@ pub struct Profiles {
 pub struct Catalog {
     pub roles: Roles,
     pub addons: Addons,
+    pub extensions: Extensions,
 }
 
 impl Catalog {
     /// Returns the catalog of this repository, for commands that run elsewhere.
     pub fn shipped() -> Result<Self, ProfileError> {
-        Ok(Self { roles: role::shipped()?, addons: addon::shipped()? })
+        Ok(Self { roles: role::shipped()?, addons: addon::shipped()?, extensions: extension::shipped()? })
     }
 }
 
@@ -111,12 +115,32 @@ impl Profiles {
             let name = directory.file_name().unwrap_or_default().to_string_lossy().into_owned();
             addons.insert(name, addon::Addon::load(&directory)?);
         }
-        Ok(Self { root: root.to_path_buf(), components, tools, roles, addons, services })
+        let mut loaded = Self {
+            root: root.to_path_buf(),
+            components,
+            tools,
+            roles,
+            addons,
+            extensions: Extensions::new(),
+            services,
+        };
+        for path in listed(&profiles.join("extensions"), is_toml)? {
+            let extension = Extension::parse(&path, &read(&path)?)?;
+            loaded
+                .define(&extension)
+                .map_err(|error| ProfileError::Reference { path, message: error.to_string() })?;
+        }
+        Ok(loaded)
     }
 
     pub fn component(&self, name: &ComponentName) -> anyhow::Result<&Component> {
         let known = self.components.get(name);
         known.with_context(|| format!("there is no component {name} in profiles/components"))
+    }
+
+    /// The components that extensions can add to images.
+    pub fn optional_components(&self) -> impl Iterator<Item = &ComponentName> {
+        self.extensions.values().flat_map(|extension| &extension.components)
     }
 
     pub fn role(&self, name: &str) -> anyhow::Result<&Role> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use machine_config::Part;
 use machine_config::platform::Platform;
-use machine_config::system::System;
+use machine_config::system::{GuestAgent, System};
 use serde::Deserialize;
 
 use super::{ComponentName, ProfileError, parse};
@@ -22,9 +22,6 @@ const SHIPPED: [(&str, &str); 7] = [
     ("stacked", include_str!("../../../../profiles/roles/stacked.toml")),
     ("worker", include_str!("../../../../profiles/roles/worker.toml")),
 ];
-
-/// A guest agent with its libraries.
-const GUEST_AGENT_MIB: u64 = 8;
 
 pub type Roles = BTreeMap<String, Role>;
 
@@ -52,6 +49,8 @@ pub struct Role {
     pub budget_mib: u64,
     /// From the description of a cluster.
     pub kernel_arguments: Vec<String>,
+    /// Names of extensions, with the kernel modules that they load.
+    pub extensions: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -75,21 +74,14 @@ impl Role {
     /// The components that only some configs need, however they got into the role.
     #[must_use]
     pub fn optional_components(&self) -> BTreeSet<String> {
-        let names = self.components.iter().map(ComponentName::as_str);
         let platform = Platform::from_cmdline(&self.kernel_arguments.join(" ")).map(Platform::component);
-        names.filter(|name| System::is_optional_component(name)).map(str::to_owned).chain(platform).collect()
+        self.extensions.keys().cloned().chain(platform).collect()
     }
 
-    /// Adds the settings of a cluster that are a part of its images.
-    pub fn add_system(&mut self, system: &System) -> anyhow::Result<()> {
+    /// Adds a cluster's kernel arguments.
+    pub fn add_system(&mut self, system: &System) {
         self.kernel_arguments.clone_from(&system.kernel_arguments);
         self.kernel_arguments.extend(system.platform.map(Platform::argument));
-        for agent in &system.guest_agents {
-            add(&mut self.components, &[agent.name().parse()?]);
-            add(&mut self.services, &[agent.name().to_owned()]);
-            self.budget_mib += GUEST_AGENT_MIB;
-        }
-        Ok(())
     }
 }
 
@@ -129,8 +121,13 @@ pub(super) fn resolve(files: &BTreeMap<String, RoleFile>) -> Result<Roles, Profi
             images: Vec::new(),
             budget_mib,
             kernel_arguments: Vec::new(),
+            extensions: BTreeMap::new(),
         };
         gather(file, files, &mut Vec::new(), &mut role)?;
+        // A role of one's own can list the component of a guest agent.
+        let agents = [GuestAgent::Qemu, GuestAgent::Vmware].map(GuestAgent::name);
+        let listed = role.components.iter().filter(|name| agents.contains(&name.as_str()));
+        role.extensions = listed.map(|name| (name.to_string(), Vec::new())).collect();
         if role.parts.contains(&Part::Lb) && role.parts.contains(&Part::ControlPlane) {
             let message = "a machine cannot have the parts lb and control-plane: both listen on port 6443";
             return Err(file.refuse(message.to_owned()));
@@ -165,7 +162,7 @@ fn gather(
     Ok(())
 }
 
-fn add<T: Clone + PartialEq>(to: &mut Vec<T>, from: &[T]) {
+pub(super) fn add<T: Clone + PartialEq>(to: &mut Vec<T>, from: &[T]) {
     for item in from {
         if !to.contains(item) {
             to.push(item.clone());
@@ -214,14 +211,5 @@ mod tests {
         let roles = shipped().unwrap();
         assert_eq!(roles["stacked"].parts, [Part::Etcd, Part::ControlPlane].into());
         assert_eq!(roles["single"].parts, [Part::Etcd, Part::ControlPlane, Part::Worker].into());
-    }
-
-    #[test]
-    fn a_role_has_the_optional_components_that_its_cluster_needs() {
-        let mut role = shipped().unwrap()["lb"].clone();
-        assert!(role.optional_components().is_empty());
-        let system: System = toml::from_str("guest-agents = ['qemu', 'vmware']").unwrap();
-        role.add_system(&system).unwrap();
-        assert_eq!((role.optional_components(), system.components().len()), (system.components(), 2));
     }
 }

@@ -78,6 +78,7 @@ pub(super) fn on_disks(class: &Path, dev: &Path) -> Vec<Candidate> {
     let Ok(entries) = fs::read_dir(class) else { return Vec::new() };
     let mut names: Vec<String> =
         entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect();
+    names.retain(|name| disks::is_local(&class.join(name)));
     names.sort();
     names.iter().filter_map(|name| on_disk(&dev.join(name))).collect()
 }

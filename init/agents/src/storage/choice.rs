@@ -19,20 +19,20 @@ use super::partition::MIN_DISK_BYTES;
 use super::select::matches;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Disk {
-    pub(super) path: PathBuf,
-    pub(super) bytes: u64,
-    pub(super) serial: String,
-    pub(super) model: String,
+pub(crate) struct Disk {
+    pub(crate) path: PathBuf,
+    pub(crate) bytes: u64,
+    pub(crate) serial: String,
+    pub(crate) model: String,
     /// World Wide Name such as `naa.5000c500a1b2c3d4`, or the name that a SCSI disk has instead.
-    pub(super) wwid: String,
-    pub(super) content: Content,
-    pub(super) owner: Owner,
+    pub(crate) wwid: String,
+    pub(crate) content: Content,
+    pub(crate) owner: Owner,
 }
 
 /// The machine that a disk with STATE and DATA belongs to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) enum Owner {
+pub(crate) enum Owner {
     /// Not examined, or no config is stored.
     #[default]
     Unknown,
@@ -43,16 +43,16 @@ pub(super) enum Owner {
 
 /// What the config and the operator say about the disk.
 #[derive(Debug, Default)]
-pub(super) struct Wanted<'a> {
-    pub(super) selector: Option<&'a DiskSelector>,
+pub(crate) struct Wanted<'a> {
+    pub(crate) selector: Option<&'a DiskSelector>,
     /// The selected disk may have data.
-    pub(super) wipe: bool,
+    pub(crate) wipe: bool,
     /// A disk that an operator has chosen while the machine was waiting, knowing its contents.
-    pub(super) confirmed: Option<&'a enrolment::Disk>,
+    pub(crate) confirmed: Option<&'a enrolment::Disk>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Choice<'a> {
+pub(crate) enum Choice<'a> {
     Use(&'a Disk),
     /// The system runs from this new disk image.
     FirstBoot(&'a Disk),
@@ -65,7 +65,7 @@ pub(super) enum Choice<'a> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum NoDisk {
+pub(crate) enum NoDisk {
     /// No disk is blank; the others are listed.
     NoneUsable(Vec<Disk>),
     /// The disks that match the selector are listed.
@@ -83,7 +83,7 @@ pub(super) enum NoDisk {
 }
 
 /// `booted` is the disk that the system runs from, if it does not run from a medium.
-pub(super) fn choose<'a>(disks: &'a [Disk], booted: Option<&Path>, wanted: &Wanted<'_>) -> Choice<'a> {
+pub(crate) fn choose<'a>(disks: &'a [Disk], booted: Option<&Path>, wanted: &Wanted<'_>) -> Choice<'a> {
     let with = |content: &Content| disks.iter().filter(|disk| disk.content == *content).collect::<Vec<_>>();
     let in_use = with(&Content::Slipway);
     if let Some(disk) = disks.iter().find(|disk| Some(disk.path.as_path()) == booted) {
@@ -163,7 +163,7 @@ fn confirmed<'a>(chosen: &enrolment::Disk, disks: &'a [Disk]) -> Option<Choice<'
 }
 
 impl Disk {
-    pub(super) fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> Identity {
         Identity {
             name: self.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             bytes: self.bytes,
@@ -173,13 +173,13 @@ impl Disk {
     }
 
     /// Describes the disk to `slipway serve`.
-    pub(super) fn offer(&self) -> enrolment::Disk {
+    pub(crate) fn offer(&self) -> enrolment::Disk {
         let Identity { name, bytes, serial, model } = self.identity();
         enrolment::Disk { name, bytes, model, serial, holds: self.holds() }
     }
 
     /// Describes the contents to the operator.
-    pub(super) fn holds(&self) -> String {
+    pub(crate) fn holds(&self) -> String {
         match &self.owner {
             Owner::Other(machine) => format!("{} of {machine}", self.content),
             _ => self.content.to_string(),
@@ -197,7 +197,7 @@ impl Disk {
 }
 
 /// A size as vendors print it, with three digits.
-pub(super) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     let units = [(1_000_000_000_000_u64, "TB"), (1_000_000_000, "GB")];
     let (unit, name) = units.into_iter().find(|(unit, _)| bytes >= *unit).unwrap_or((1_000_000, "MB"));
     let number = bytes as f64 / unit as f64;
@@ -223,7 +223,7 @@ fn list(disks: &[Disk]) -> String {
 }
 
 /// Lists disks with their contents.
-fn list_contents(disks: &[Disk]) -> String {
+pub(super) fn list_contents(disks: &[Disk]) -> String {
     let describe = |disk: &Disk| {
         let holds = match &disk.owner {
             Owner::Other(machine) => format!("belongs to {machine}"),
@@ -300,11 +300,11 @@ impl fmt::Display for NoDisk {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::super::content::Reset;
     use super::*;
 
-    pub(in super::super) fn disk(name: &str, content: Content) -> Disk {
+    pub(crate) fn disk(name: &str, content: Content) -> Disk {
         Disk {
             path: format!("/dev/{name}").into(),
             bytes: 1 << 30,

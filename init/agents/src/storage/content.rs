@@ -9,18 +9,21 @@ use std::ops::Range;
 
 use image_format::disk::{DATA, IMAGE_MARKER, MARKER_AT, PARTITIONS, STATE};
 use image_format::medium;
+use machine_config::volumes::VolumeName;
+
+use super::volume;
 
 /// The marker is written before anything else and removed after the last step. Disk images have one of their own.
-pub(super) const MARKER: &[u8; 64] = b"slipway is partitioning this disk; it was blank. No data on it.\n";
+pub(crate) const MARKER: &[u8; 64] = b"slipway is partitioning this disk; it was blank. No data on it.\n";
 
 /// Written before a disk is cleared, and removed at last: what a power cut leaves does not count as data of any kind.
-pub(super) const CLEARING: &[u8; 64] = b"slipway is clearing this disk. No data on it is complete. -----\n";
+pub(crate) const CLEARING: &[u8; 64] = b"slipway is clearing this disk. No data on it is complete. -----\n";
 /// Written before the reboot in which the machine is reset. Options follow, up to the end of the line.
 const RESET: &str = "slipway resets this disk:";
 
 /// The areas that are inspected. All partition tables and superblocks lie in them.
-pub(super) const HEAD: u64 = 4 << 20;
-pub(super) const TAIL: u64 = 1 << 20;
+pub(crate) const HEAD: u64 = 4 << 20;
+pub(crate) const TAIL: u64 = 1 << 20;
 /// A GPT fits into this many bytes at each end of the disk.
 const TABLE: u64 = 64 << 10;
 
@@ -29,7 +32,7 @@ const CONFIG_LABEL: &str = "slipway-config";
 const RAID: &[u8] = &[0xfc, 0x4e, 0x2b, 0xa9];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Content {
+pub(crate) enum Content {
     Blank,
     /// The agent began to partition this disk and was interrupted.
     Unfinished,
@@ -43,6 +46,8 @@ pub(super) enum Content {
     Clearing,
     /// A disk image that was never booted: STATE and DATA are not formatted.
     Image,
+    /// The only partition of a disk, by its name, and the GUID of the disk.
+    Volume(&'static str, [u8; 16]),
     /// A slot image.
     Slot,
     /// A config disk.
@@ -55,25 +60,25 @@ pub(super) enum Content {
 
 /// The content of a disk after a reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Reset {
+pub(crate) struct Reset {
     /// DATA stays, except the data of etcd.
-    pub(super) keep_data: bool,
+    pub(crate) keep_data: bool,
     /// The machine shuts down instead of waiting for a config.
-    pub(super) power_off: bool,
+    pub(crate) power_off: bool,
 }
 
 impl Reset {
     const KEEP_DATA: &str = "keep-data";
     const POWER_OFF: &str = "power-off";
 
-    pub(super) fn marker(self) -> String {
+    pub(crate) fn marker(self) -> String {
         let options = [(self.keep_data, Self::KEEP_DATA), (self.power_off, Self::POWER_OFF)];
         let options =
             options.into_iter().filter(|(is_set, _)| *is_set).map(|(_, option)| format!(" {option}"));
         format!("{RESET}{}\n", options.collect::<String>())
     }
 
-    pub(super) fn parse(sector: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(sector: &[u8]) -> Option<Self> {
         let line = sector.strip_prefix(RESET.as_bytes())?.split(|byte| *byte == b'\n').next()?;
         let has = |option: &str| line.split(|byte| *byte == b' ').any(|word| word == option.as_bytes());
         Some(Self { keep_data: has(Self::KEEP_DATA), power_off: has(Self::POWER_OFF) })
@@ -82,13 +87,13 @@ impl Reset {
 
 impl Content {
     /// Whether the agent has begun something on this disk that it finishes without asking.
-    pub(super) fn is_interrupted(&self) -> bool {
+    pub(crate) fn is_interrupted(&self) -> bool {
         matches!(self, Self::Unfinished | Self::Reset(_))
     }
 
     /// Whether the disk could be the machine's, if its data were given up.
-    pub(super) fn is_data(&self) -> bool {
-        matches!(self, Self::Foreign(_) | Self::Image | Self::Clearing | Self::Damaged)
+    pub(crate) fn is_data(&self) -> bool {
+        matches!(self, Self::Foreign(_) | Self::Volume(..) | Self::Image | Self::Clearing | Self::Damaged)
     }
 }
 
@@ -101,6 +106,7 @@ impl fmt::Display for Content {
             Self::Damaged => "STATE and DATA with a damaged partition table",
             Self::Clearing => "data that was being cleared",
             Self::Image => "a disk image that was never booted",
+            Self::Volume(label, _) => return write!(f, "the volume {label}"),
             Self::Slot => "a slot image",
             Self::Config => "a machine config",
             Self::Medium => "an installation medium",
@@ -118,7 +124,7 @@ struct Ends {
 }
 
 /// Reads what `disk` of `size` bytes holds.
-pub(super) fn read(disk: &mut (impl Read + Seek), size: u64) -> io::Result<Content> {
+pub(crate) fn read(disk: &mut (impl Read + Seek), size: u64) -> io::Result<Content> {
     let mut part = |start: u64, length: u64| -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
         disk.seek(SeekFrom::Start(start))?;
@@ -167,6 +173,9 @@ fn classify(mut ends: Ends) -> Found {
             let used =
                 || table.iter().map(|(_, partition)| partition).filter(|partition| partition.is_used());
             let names: Vec<&str> = used().map(|partition| partition.partition_name.as_str()).collect();
+            if let Some(volume) = VolumeName::ALL.map(volume::named).iter().find(|it| names == [it.label]) {
+                return Found::Content(Content::Volume(volume.label, table.header.disk_guid));
+            }
             if names != [STATE.name, DATA.name] && names != PARTITIONS.map(|partition| partition.name) {
                 let names = names.join(", ");
                 return Found::Content(Content::Foreign(format!("a partition table with {names}")));
@@ -191,10 +200,10 @@ fn classify(mut ends: Ends) -> Found {
 }
 
 /// Bytes at the beginning of a device that show whether it is an installation medium.
-pub(super) const MEDIUM_HEAD: u64 = 0x8048;
+pub(crate) const MEDIUM_HEAD: u64 = 0x8048;
 
 /// Whether `head` has the volume descriptor of our ISO images.
-pub(super) fn is_medium(head: &[u8]) -> bool {
+pub(crate) fn is_medium(head: &[u8]) -> bool {
     // The volume id is padded with spaces.
     let volume = || head.get(0x8028..0x8048).map(|id| id.trim_ascii_end());
     has(head, 0x8001, b"CD001") && volume() == Some(medium::VOLUME.as_bytes())
@@ -241,21 +250,21 @@ fn has(bytes: &[u8], at: usize, magic: &[u8]) -> bool {
     bytes.get(at..).is_some_and(|rest| rest.starts_with(magic))
 }
 
-pub(super) fn is_zero(bytes: &[u8]) -> bool {
+pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     // Comparing blocks is fast in debug builds, too.
     const ZEROS: [u8; 4096] = [0; 4096];
     bytes.chunks(ZEROS.len()).all(|block| ZEROS.get(..block.len()) == Some(block))
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Ext {
-    pub(super) label: String,
-    pub(super) was_mounted: bool,
-    pub(super) has_project_quotas: bool,
+pub(crate) struct Ext {
+    pub(crate) label: String,
+    pub(crate) was_mounted: bool,
+    pub(crate) has_project_quotas: bool,
 }
 
 /// Reads the superblock of an ext4 file system that begins with `head`.
-pub(super) fn ext(head: &[u8]) -> Option<Ext> {
+pub(crate) fn ext(head: &[u8]) -> Option<Ext> {
     let superblock = head.get(1024..2048).filter(|superblock| has(superblock, 56, &[0x53, 0xef]))?;
     let label = superblock.get(120..136)?.split(|byte| *byte == 0).next()?;
     // Time of the last mount, mount count (e2fsck resets it) and last mount point.
@@ -268,7 +277,7 @@ pub(super) fn ext(head: &[u8]) -> Option<Ext> {
 }
 
 /// The number of blocks for the ext4 file system that begins with `head`, if its partition has become larger.
-pub(super) fn blocks_to_grow(head: &[u8], partition: u64) -> Option<u64> {
+pub(crate) fn blocks_to_grow(head: &[u8], partition: u64) -> Option<u64> {
     /// A smaller rest may not be enough for another group of blocks.
     const WORTHWHILE: u64 = 16 << 20;
     ext(head)?;

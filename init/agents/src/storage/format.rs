@@ -5,48 +5,39 @@ use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use image_format::disk::DATA;
-
 use super::content::{self, HEAD};
+use super::volume::Volume;
 use super::{StorageError, device};
 
-/// Checks the file system on a partition. A partition of zeros gets a new one, for disks that were partitioned by hand.
-pub(super) fn check_or_create(partition: &Path, label: &'static str) -> Result<(), StorageError> {
-    match content::ext(&head(partition)?) {
-        // Exit status 1: errors were found and corrected.
-        Some(ext) if ext.label == label => run("/usr/sbin/e2fsck", &["-p"], partition, 1),
-        _ if is_blank(partition)? => create(partition, label),
-        _ => Err(StorageError::Occupied { path: partition.to_owned(), label }),
-    }
+pub(super) fn check(partition: &Path) -> Result<(), StorageError> {
+    // Exit status 1: errors were found and corrected.
+    run("/usr/sbin/e2fsck", &["-p"], partition, 1)
 }
 
-/// The beginning of a partition, with the superblock.
+/// The beginning of a partition: up to the superblock of ext4, or else enough to tell whether it is blank.
 pub(super) fn head(partition: &Path) -> Result<Vec<u8>, StorageError> {
-    let mut head = Vec::new();
-    let file = File::open(partition).map_err(device("opening", partition))?;
-    file.take(2048).read_to_end(&mut head).map_err(device("reading", partition))?;
-    Ok(head)
-}
-
-fn is_blank(partition: &Path) -> Result<bool, StorageError> {
-    let mut head = Vec::new();
-    let file = File::open(partition).map_err(device("opening", partition))?;
-    file.take(HEAD).read_to_end(&mut head).map_err(device("reading", partition))?;
-    Ok(content::is_zero(&head))
-}
-
-pub(super) fn create(partition: &Path, label: &str) -> Result<(), StorageError> {
-    tracing::info!(partition = %partition.display(), label, "creating a file system");
-    // Discarding is slow on sparse files; the kernel zeroes the tables later.
-    let fast = "lazy_itable_init=1,lazy_journal_init=1,nodiscard";
-    let (extended, options): (_, &[&str]) = if label == DATA.name {
-        // `default` instead of parameters for small disks, since DATA can grow.
-        (format!("{fast},quotatype=prjquota"), &["-T", "default", "-O", "quota,project"])
-    } else {
-        (fast.to_owned(), &["-T", "small"])
+    let read = |length| {
+        let mut head = Vec::new();
+        File::open(partition)
+            .and_then(|file| file.take(length).read_to_end(&mut head))
+            .map_err(device("reading", partition))?;
+        Ok(head)
     };
-    let common = ["-q", "-F", "-t", "ext4", "-m", "0", "-L", label, "-E", &extended];
-    run("/usr/sbin/mke2fs", &[&common, options].concat(), partition, 0)?;
+    read(2048).and_then(|head| if content::ext(&head).is_some() { Ok(head) } else { read(HEAD) })
+}
+
+pub(super) fn create(partition: &Path, volume: &Volume) -> Result<(), StorageError> {
+    tracing::info!(partition = %partition.display(), label = volume.label, "creating a file system");
+    let kind = if volume.grows { "default" } else { "small" };
+    let mut options = vec!["-q", "-F", "-t", "ext4", "-m", "0", "-L", volume.label, "-T", kind];
+    // Discarding is slow on sparse files; the kernel zeroes the tables later.
+    let mut extended = "lazy_itable_init=1,lazy_journal_init=1,nodiscard".to_owned();
+    if volume.has_quotas {
+        options.extend(["-O", "quota,project"]);
+        extended += ",quotatype=prjquota";
+    }
+    options.extend(["-E", &extended]);
+    run("/usr/sbin/mke2fs", &options, partition, 0)?;
     sync(partition)
 }
 

@@ -7,7 +7,7 @@
 use std::io::Cursor;
 
 use gptman::{GPT, GPTPartitionEntry};
-use image_format::disk::{self, ALIGNMENT, DATA, Guids};
+use image_format::disk::{self, ALIGNMENT, Guids};
 
 use super::partition::{Disk, PartitionError, forget_state, write_at};
 
@@ -41,7 +41,7 @@ pub(super) struct Grown {
 /// Less space at the end of the disk is not worth a new table.
 const WORTHWHILE: u64 = 64 << 20;
 
-/// Gives DATA the space that the disk has gained behind it. Returns `None` if there is no such space.
+/// Gives the last partition the space that the disk has gained behind it. Returns `None` if there is no such space.
 pub(super) fn grow(
     disk: &mut impl Disk,
     size: u64,
@@ -56,9 +56,7 @@ pub(super) fn grow(
     let last_usable = backup.saturating_sub(entries).saturating_sub(1);
     let end = last_usable.saturating_add(1).checked_div(align).unwrap_or(0).saturating_mul(align);
     let last = table.iter().filter(|(_, entry)| entry.is_used()).max_by_key(|(_, entry)| entry.ending_lba);
-    let Some((number, data)) = last.filter(|(_, entry)| entry.partition_name.as_str() == DATA.name) else {
-        return Ok(None);
-    };
+    let Some((number, data)) = last else { return Ok(None) };
     let (start, old_end) = (data.starting_lba, data.ending_lba.saturating_add(1));
     if end.saturating_sub(old_end).saturating_mul(sector_size) < WORTHWHILE {
         return Ok(None);
@@ -120,7 +118,7 @@ mod tests {
     use std::io::Write as _;
     use std::process::Command;
 
-    use image_format::disk::{DISK_BYTES, PARTITIONS, STATE};
+    use image_format::disk::{DATA, DISK_BYTES, PARTITIONS, STATE};
 
     use super::super::content::{self, Content};
     use super::super::partition::finish;

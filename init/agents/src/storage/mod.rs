@@ -1,38 +1,37 @@
-//! The storage agent: finds the machine's disk, partitions a blank one, mounts STATE and DATA. The disks agent then tells
-//! operators about disks, and clears those that they give up.
+//! The storage agent: finds the machine's disk, partitions a blank one, mounts STATE and DATA.
 
+mod apply;
 mod boot_arguments;
-mod choice;
-mod content;
+pub(crate) mod choice;
+pub(crate) mod content;
 mod format;
 mod host_paths;
 mod image;
-pub mod install;
 mod machine_id;
-mod observe;
+pub(crate) mod observe;
+pub mod own_disk;
 pub(crate) mod partition;
 #[cfg(test)]
 pub(crate) mod power_cuts;
 mod prepare;
 mod quotas;
-mod reset;
+pub(crate) mod reset;
 pub(crate) mod select;
-mod server;
 mod settling;
-mod wipe;
+mod volume;
+pub(crate) mod wipe;
 
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use image_format::disk::{DATA, Guids, PARTITIONS, STATE};
+use image_format::disk::{Guids, PARTITIONS};
 use machine_config::service::{Table, TableError};
+use machine_config::volumes::VolumeName;
 use node_common::files::{self, FileError};
 use node_common::notify::Notifier;
 use node_common::{directories, disks, paths};
-use node_sys::{block, host, mount};
+use node_sys::host;
 
 use partition::PartitionError;
 use prepare::Prepared;
@@ -40,7 +39,6 @@ use prepare::Prepared;
 pub(crate) use boot_arguments::read as boot_arguments;
 pub(crate) use prepare::{Disks, Progress};
 pub(crate) use reset::is_reset;
-pub use server::run as serve;
 
 /// Largest services.table.
 const TABLE_MAX: u64 = 1024 * 1024;
@@ -89,63 +87,36 @@ fn partitioning(path: &Path) -> impl FnOnce(PartitionError) -> StorageError {
 /// Returns when STATE and DATA are mounted.
 pub fn run() -> Result<(), StorageError> {
     let Prepared { disk, reset } = prepare::prepare(&mut Notifier::from_environment())?;
-    let state_options = mount::Options { no_atime: true, ..mount::Options::DATA };
-    let data_options = mount::Options { no_exec: false, ..state_options };
-    let state = find_partition(&disk, STATE.name)?;
-    format::check_or_create(&state, STATE.name)?;
-    mount_partition(&state, Path::new("/state"), state_options, "", 0o711)?;
-    let data = find_partition(&disk, DATA.name)?;
-    let changing = Path::new(quotas::CHANGING);
-    quotas::repair(&data, changing)?;
-    format::check_or_create(&data, DATA.name)?;
-    if let Err(error) = quotas::add(&data, changing) {
-        tracing::error!(%error, "volumes of pods cannot be limited");
+    for volume in [&volume::STATE, &volume::DATA] {
+        apply::mount(volume, &find_partition(&disk, volume.label)?)?;
     }
-    let enforce = if quotas::are_supported(&data)? { "prjquota" } else { "" };
-    mount_partition(&data, Path::new(VAR), data_options, enforce, 0o755)?;
     if let Some(reset) = reset {
         reset::finish(&disk, reset)?;
-    }
-    if let Err(error) = grow_data(&disk) {
-        tracing::warn!(%error, "DATA keeps its size");
     }
     host_paths::prepare(Path::new(VAR))?;
     if let Err(error) = host_paths::mount_plugins() {
         // The machine's own pod network works without it.
         tracing::error!(%error, "mounting the directory of CNI plugins");
     }
-    let services = Table::decode(&files::read(Path::new(paths::SERVICES), TABLE_MAX)?)?;
-    for directory in directories::below(&services, &["/state/", "/var/"]) {
-        directories::make(&directory).map_err(device("creating", &directory.path))?;
-    }
+    make_directories(|path| path.starts_with("/state") || path.starts_with(VAR))?;
     machine_id::provision()
 }
 
-/// Enlarges the file system of DATA to its partition.
-fn grow_data(disk: &Path) -> Result<(), StorageError> {
-    let partition = find_partition(disk, DATA.name)?;
-    let mut head = Vec::new();
-    let file = File::open(&partition).map_err(device("opening", &partition))?;
-    let bytes = block::size(&file).map_err(device("reading the size of", &partition))?;
-    file.take(2048).read_to_end(&mut head).map_err(device("reading", &partition))?;
-    let Some(blocks) = content::blocks_to_grow(&head, bytes) else { return Ok(()) };
-    let directory = File::open(VAR).map_err(device("opening", Path::new(VAR)))?;
-    block::grow_ext4(&directory, blocks).map_err(device("enlarging the file system on", &partition))?;
-    tracing::info!(partition = %partition.display(), bytes, "DATA has grown");
-    Ok(())
+/// Of all volumes that a machine can have.
+pub(crate) fn mount_points() -> impl Iterator<Item = &'static str> {
+    [volume::STATE, volume::DATA]
+        .into_iter()
+        .chain(VolumeName::ALL.map(volume::named))
+        .map(|volume| volume.target)
 }
 
-fn mount_partition(
-    partition: &Path,
-    target: &Path,
-    options: mount::Options,
-    data: &str,
-    mode: u32,
-) -> Result<(), StorageError> {
-    mount::mount(&partition.to_string_lossy(), target, "ext4", options, data)
-        .map_err(device("mounting", partition))?;
-    fs::set_permissions(target, fs::Permissions::from_mode(mode))
-        .map_err(device("setting the mode of", target))
+/// Creates directories of services.
+fn make_directories(is_wanted: impl Fn(&Path) -> bool) -> Result<(), StorageError> {
+    let services = Table::decode(&files::read(Path::new(paths::SERVICES), TABLE_MAX)?)?;
+    for directory in directories::below(&services, &["/"]).iter().filter(|it| is_wanted(&it.path)) {
+        directories::make(directory).map_err(device("creating", &directory.path))?;
+    }
+    Ok(())
 }
 
 /// Returns the device of the partition `label`. The kernel needs a moment to show new partitions.

@@ -15,20 +15,20 @@ use super::{StorageError, device, find_partition};
 use crate::config;
 
 /// The disk that the system runs from. `None` for a medium, and for a slot that is a disk of its own.
-pub(super) fn booted_disk() -> Result<Option<PathBuf>, StorageError> {
+pub(crate) fn booted_disk() -> Result<Option<PathBuf>, StorageError> {
     let root = Path::new("/");
     let found = disks::below(root).map_err(device("finding the device of", root))?;
     Ok(found.as_deref().and_then(disks::disk_of).map(disks::node))
 }
 
 /// Lists disks that can be written to.
-pub(super) fn list_disks() -> Vec<Disk> {
+pub(crate) fn list_disks() -> Vec<Disk> {
     let Ok(entries) = fs::read_dir("/sys/block") else { return Vec::new() };
     let mut disks = Vec::new();
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        let is_virtual = ["dm-", "loop", "ram", "zram", "sr", "fd"].iter().any(|kind| name.starts_with(kind));
-        if is_virtual || attribute(&entry.path(), &["ro"]) == "1" {
+        let is_virtual = ["ram", "zram", "sr", "fd"].iter().any(|kind| name.starts_with(kind));
+        if is_virtual || !disks::is_local(&entry.path()) || attribute(&entry.path(), &["ro"]) == "1" {
             continue;
         }
         match inspect(&Path::new("/dev").join(&name), &entry.path()) {
@@ -41,7 +41,7 @@ pub(super) fn list_disks() -> Vec<Disk> {
 }
 
 /// Finds the owners of disks with STATE. `new` is the config that a new machine would accept.
-pub(super) fn find_owners(disks: &mut [Disk], new: Option<&MachineConfig>) {
+pub(crate) fn find_owners(disks: &mut [Disk], new: Option<&MachineConfig>) {
     for disk in disks.iter_mut().filter(|disk| disk.content == Content::Slipway) {
         let state = find_partition(&disk.path, STATE.name);
         disk.owner = match state.ok().and_then(|state| config::owner(&state, new)) {
@@ -55,7 +55,7 @@ pub(super) fn find_owners(disks: &mut [Disk], new: Option<&MachineConfig>) {
 }
 
 /// The directory of a disk in sysfs.
-pub(super) fn sysfs(disk: &Path) -> PathBuf {
+pub(crate) fn sysfs(disk: &Path) -> PathBuf {
     Path::new("/sys/block").join(disk.file_name().unwrap_or_default())
 }
 
@@ -79,7 +79,7 @@ fn inspect(path: &Path, sysfs: &Path) -> Result<Option<Disk>, StorageError> {
 }
 
 /// What uses a disk, or one of its partitions: a mount, swap space, or a device that is built on it.
-pub(super) fn user(sysfs: &Path) -> Option<String> {
+pub(crate) fn user(sysfs: &Path) -> Option<String> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let (mountinfo, swaps) = (read("/proc/self/mountinfo"), read("/proc/swaps"));
     let partitions = disks::partitions(sysfs).unwrap_or_default();
@@ -98,7 +98,7 @@ pub(super) fn user(sysfs: &Path) -> Option<String> {
 }
 
 /// The process or loop device that has a disk or one of its partitions open. Pods can use a disk without mounting it.
-pub(super) fn opener(sysfs: &Path) -> Option<String> {
+pub(crate) fn opener(sysfs: &Path) -> Option<String> {
     let partitions = disks::partitions(sysfs).unwrap_or_default();
     let nodes = [sysfs.to_owned()].into_iter().chain(partitions).map(|device| disks::node(&device));
     let numbers: Vec<u64> = nodes.filter_map(|node| Some(fs::metadata(node).ok()?.rdev())).collect();

@@ -31,6 +31,8 @@ pub(super) enum Layout {
     Data,
     /// Also those that a disk needs to boot. They are empty until an installation.
     Bootable,
+    /// One partition with this name.
+    Volume(&'static str),
 }
 
 /// A disk that can flush its writes.
@@ -63,6 +65,12 @@ pub(super) fn partition(
     disk.sync()?;
     let mut table = match layout {
         Layout::Data => data_table(disk, sector_size, guids)?,
+        Layout::Volume(name) => {
+            let (mut table, [guid, ..]) = (GPT::new_from(disk, sector_size, guids.disk)?, guids.partitions);
+            let all = table.get_maximum_partition_size()?;
+            add(&mut table, 1, &disk::Partition { name, ..DATA }, guid, all)?;
+            table
+        }
         Layout::Bootable => disk::table(disk, sector_size, guids)?,
     };
     table.write_into(disk)?;
@@ -103,7 +111,7 @@ fn add(
     Ok(())
 }
 
-pub(super) fn write_at(disk: &mut (impl Write + Seek), at: u64, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_at(disk: &mut (impl Write + Seek), at: u64, bytes: &[u8]) -> io::Result<()> {
     disk.seek(SeekFrom::Start(at))?;
     disk.write_all(bytes)
 }

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use image_format::disk::{self, DATA, DISK_BYTES, ESP, PARTITIONS, STATE};
+use image_format::disk::{self, DATA, DISK_BYTES, ESP, PARTITIONS};
 use image_format::medium;
 use machine_config::machine::DiskSelector;
+use machine_config::volumes::VolumeName;
 use node_common::notify::Notifier;
 use node_common::{disks, files, paths};
 use node_sys::block;
@@ -19,7 +20,7 @@ use super::partition::{self, Layout};
 use super::settling::Settling;
 use super::{
     StorageError, boot_arguments, device, find_partition, format, image, observe, partitioning, random_guids,
-    reset, wipe,
+    reset, select, volume, wipe,
 };
 use crate::config;
 
@@ -78,6 +79,12 @@ impl Disks {
         if self.booted.is_none() && (in_use > 1 || config.is_some()) {
             observe::find_owners(&mut disks, config.as_ref());
         }
+        if let Some(config) = config.as_ref().filter(|config| config.disk.is_none()) {
+            let of_volumes = || VolumeName::ALL.into_iter().filter_map(|name| config.volumes.get(name));
+            disks.retain(|disk| {
+                disk.content != Content::Blank || !of_volumes().any(|it| select::matches(it, disk))
+            });
+        }
         let (selector, wipe, install) =
             config.map_or((None, false, false), |config| (config.disk, config.wipe, config.install));
         Found { disks, selector, wipe, install, confirmed: confirmed(), is_complete }
@@ -133,7 +140,7 @@ pub(super) fn prepare(notifier: &mut Notifier) -> Result<Prepared, StorageError>
         let prepared = |disk: &Disk| Ok(Prepared { disk: disk.path.clone(), reset: None });
         match choice {
             Choice::Use(disk) => {
-                if let Err(error) = grow(&disk.path, notifier) {
+                if let Err(error) = grow(&disk.path, volume::DATA.target, notifier) {
                     tracing::warn!(%error, "DATA keeps its size");
                 }
                 return prepared(disk);
@@ -208,7 +215,7 @@ fn first_boot(path: &Path) -> Result<(), StorageError> {
 }
 
 /// Opens a disk, and reads its size and that of its sectors.
-fn open(path: &Path) -> Result<(File, u64, u64), StorageError> {
+pub(super) fn open(path: &Path) -> Result<(File, u64, u64), StorageError> {
     let disk = File::options().read(true).write(true).open(path).map_err(device("opening", path))?;
     let size = block::size(&disk).map_err(device("reading the size of", path))?;
     let sector_size = block::sector_size(&disk).map_err(device("reading the sector size of", path))?;
@@ -216,18 +223,18 @@ fn open(path: &Path) -> Result<(File, u64, u64), StorageError> {
 }
 
 fn format_partitions(path: &Path, disk: &mut File) -> Result<(), StorageError> {
-    for label in [STATE.name, DATA.name] {
-        format::create(&find_partition(path, label)?, label)?;
+    for volume in [&volume::STATE, &volume::DATA] {
+        format::create(&find_partition(path, volume.label)?, volume)?;
     }
     partition::finish(disk).map_err(device("removing the marker on", path))
 }
 
-/// Gives DATA the rest of a disk that has grown.
-fn grow(path: &Path, notifier: &mut Notifier) -> Result<(), StorageError> {
+/// Gives the last partition the rest of a disk that has grown.
+pub(super) fn grow(path: &Path, target: &str, notifier: &mut Notifier) -> Result<(), StorageError> {
     let (mut disk, size, sector_size) = open(path)?;
     let grown = image::grow(&mut disk, size, sector_size).map_err(partitioning(path))?;
     let Some(grown) = grown else { return Ok(()) };
-    notifier.status(&format!("{} has grown: /var gets the new space", path.display()));
+    notifier.status(&format!("{} has grown: {target} gets the new space", path.display()));
     let number = i32::try_from(grown.number).unwrap_or(0);
     // The kernel cannot read the table again while the system runs from a partition.
     block::resize_partition(&disk, number, grown.start, grown.length)

@@ -4,7 +4,6 @@
 
 use std::path::Path;
 
-use image_format::disk::DATA;
 use node_common::files;
 
 use super::format::{self, run};
@@ -14,11 +13,7 @@ use super::{StorageError, content};
 pub(super) const CHANGING: &str = "/state/adding-quotas";
 
 /// Repairs the file system after a power cut while tune2fs changed it.
-pub(super) fn repair(partition: &Path, changing: &Path) -> Result<(), StorageError> {
-    let found = content::ext(&format::head(partition)?);
-    if !changing.exists() || found.is_none_or(|ext| ext.label != DATA.name) {
-        return Ok(());
-    }
+pub(super) fn repair(partition: &Path) -> Result<(), StorageError> {
     tracing::warn!(partition = %partition.display(), "adding quotas was interrupted: repairing the file system");
     // The second run frees blocks that the first one has taken from a damaged quota file.
     for _ in 0..2 {
@@ -35,7 +30,7 @@ pub(super) fn add(partition: &Path, changing: &Path) -> Result<(), StorageError>
         files::replace(changing, b"", 0o600)?;
         added = run("/usr/sbin/tune2fs", &["-O", "project", "-Q", "prjquota"], partition, 0);
         if added.is_err() {
-            repair(partition, changing)?;
+            repair(partition)?;
         }
         format::sync(partition)?;
     }
@@ -53,6 +48,7 @@ mod tests {
     use std::fs::{self, File};
     use std::os::unix::fs::FileExt;
 
+    use super::super::volume::DATA;
     use super::*;
 
     const BLOCK: usize = 4096;
@@ -68,7 +64,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let partition = dir.path().join("data");
         File::create(&partition).unwrap().set_len(16 << 20).unwrap();
-        format::create(&partition, DATA.name).unwrap();
+        format::create(&partition, &DATA).unwrap();
         assert!(are_supported(&partition).unwrap());
         check(&partition).unwrap();
     }
@@ -84,7 +80,7 @@ mod tests {
             "-t",
             "ext4",
             "-L",
-            DATA.name,
+            DATA.label,
             "-d",
             concat!(env!("CARGO_MANIFEST_DIR"), "/src/storage"),
         ];
@@ -108,8 +104,8 @@ mod tests {
                 file.write_all_at(&after[*at..at + BLOCK], *at as u64).unwrap();
             }
             fs::write(&changing, "").unwrap();
-            repair(&partition, &changing).unwrap();
-            format::check_or_create(&partition, DATA.name).unwrap();
+            repair(&partition).unwrap();
+            format::check(&partition).unwrap();
             add(&partition, &changing).unwrap();
             assert!(are_supported(&partition).unwrap() && !changing.exists(), "{written:b}");
             check(&partition).unwrap_or_else(|error| panic!("{written:b}: {error}"));

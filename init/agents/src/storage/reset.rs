@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use image_format::disk::{DATA, MARKER_AT, STATE};
+use machine_config::volumes::VolumeName;
 use node_common::control::message::{Answer, Order, Request, ShutdownKind};
 use node_common::control::{CONTROL, client};
 use node_common::{disks, paths};
@@ -16,10 +17,10 @@ use node_sys::block;
 
 use super::content::{self, Content, Reset};
 use super::partition::{self, Disk, write_at};
-use super::{StorageError, device, find_partition, format, wipe};
+use super::{StorageError, device, find_partition, format, own_disk, volume, wipe};
 
 /// Writes the order. The next boot carries it out.
-pub(super) fn order(reset: Reset) -> Result<(), StorageError> {
+pub(crate) fn order(reset: Reset) -> Result<(), StorageError> {
     let state = Path::new("/state");
     let partition = disks::below(state).map_err(device("finding the device of", state))?;
     let path = partition.as_deref().and_then(disks::disk_of).map(disks::node);
@@ -57,7 +58,7 @@ pub(crate) fn is_reset(partition: &Path) -> bool {
 /// Creates new file systems. The secrets in STATE are overwritten.
 pub(super) fn begin(disk: &Path, options: Reset) -> Result<(), StorageError> {
     if !options.keep_data {
-        format::create(&find_partition(disk, DATA.name)?, DATA.name)?;
+        format::create(&find_partition(disk, DATA.name)?, &volume::DATA)?;
     }
     let state = find_partition(disk, STATE.name)?;
     let mut file =
@@ -65,13 +66,14 @@ pub(super) fn begin(disk: &Path, options: Reset) -> Result<(), StorageError> {
     let size = block::size(&file).map_err(device("reading the size of", &state))?;
     wipe::zero(&mut file, 0..size).map_err(device("clearing", &state))?;
     drop(file);
-    format::create(&state, STATE.name)
+    format::create(&state, &volume::STATE)
 }
 
 /// Removes the order, when STATE and DATA are mounted.
 pub(super) fn finish(path: &Path, options: Reset) -> Result<(), StorageError> {
     if options.keep_data {
         // A member must not return to a cluster with old data.
+        own_disk::format_again(VolumeName::Etcd)?;
         match fs::remove_dir_all(paths::ETCD_DATA) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 return Err(device("removing", Path::new(paths::ETCD_DATA))(error));

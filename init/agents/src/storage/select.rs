@@ -1,5 +1,5 @@
 //! Compares disks with what people write about them: selectors in configs, and names from `lsblk` and /dev/disk/by-id.
-//! Pure. The machine has no udev, so it derives these names itself.
+//! Pure. udev starts later, so the machine derives these names itself.
 
 use std::path::Path;
 

@@ -25,7 +25,7 @@ const BEGINNING: u64 = STATE.bytes;
 const MARKER: Range<u64> = MARKER_AT..MARKER_AT + 512;
 
 /// Clears an unused disk. The caller has compared it with the one that the operator gives up.
-pub(super) fn wipe(disk: &Found) -> Result<(), StorageError> {
+pub(crate) fn wipe(disk: &Found) -> Result<(), StorageError> {
     let path = &disk.path;
     let sysfs = observe::sysfs(path);
     if let Some(user) = observe::user(&sysfs) {
@@ -61,7 +61,7 @@ fn zero_around_marker(disk: &mut impl Disk, Range { start, end }: Range<u64>) ->
     zero(disk, start.max(MARKER.end)..end)
 }
 
-pub(super) fn zero(disk: &mut impl Disk, range: Range<u64>) -> io::Result<()> {
+pub(crate) fn zero(disk: &mut impl Disk, range: Range<u64>) -> io::Result<()> {
     const ZEROS: &[u8] = &[0; 64 << 10];
     let mut left = range.end.saturating_sub(range.start);
     if left > 0 {

@@ -31,7 +31,7 @@ use super::trial::{Trial, Verdict};
 use super::write::{Target, write};
 use crate::config::{self, trusted_keys};
 use crate::health;
-use crate::storage::install::{check_slot, step};
+use crate::install::{check_slot, step};
 
 const POLL: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(30);

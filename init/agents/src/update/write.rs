@@ -6,7 +6,7 @@ use image_format::kernel_name::KernelName;
 use image_format::update::Header;
 
 use super::kernels;
-use crate::storage::install::{check_slot, step, write_slot};
+use crate::install::{check_slot, step, write_slot};
 use crate::storage::partition::Disk;
 
 /// A partition, and a way to read it without the page cache.

@@ -69,6 +69,20 @@ wire! {
         pub partitions: Vec<Partition>,
         pub read_bytes: u64,
         pub written_bytes: u64,
+        /// From SMART, at most ten minutes old. Absent for most virtual disks
+        #[serde(default)]
+        pub health: Option<DiskHealth>,
+    }
+
+    #[derive(Eq)]
+    pub struct DiskHealth {
+        /// The disk's own verdict
+        pub failing: bool,
+        /// The used part of an SSD's life. It can exceed 100
+        pub wear_percent: Option<u64>,
+        /// Media errors, or bad sectors
+        pub errors: Option<u64>,
+        pub celsius: Option<u64>,
     }
 
     #[derive(Eq)]

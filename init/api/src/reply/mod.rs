@@ -21,7 +21,7 @@ pub use config::{Certificate, Certificates, Config, ConfigChange, ConfigTrial, T
 pub use error::{ErrorCode, ErrorReply};
 pub use etcd::{Etcd, EtcdMember, EtcdSnapshot};
 pub use event::Event;
-pub use host::{Disk, Disks, Mount, Mounts, Partition, Process, Processes};
+pub use host::{Disk, DiskHealth, Disks, Mount, Mounts, Partition, Process, Processes};
 pub use log::LogLine;
 pub use machine::{Alarm, Cpu, Memory, Pressure, Stage, Status, Version};
 pub use members::{Applicant, Member, MemberState, Members};

@@ -29,6 +29,7 @@ pub fn disk(
         holds: None,
         user: None,
         holders,
+        health: None,
         partitions,
         // Fields 3 and 7 of Documentation/block/stat.rst.
         read_bytes: moved(2),

@@ -1,6 +1,7 @@
 //! Reads the state of the machine from /proc and /sys. `observe` reads, the other modules parse.
 
 pub mod certificates;
+pub mod disk_health;
 pub mod disks;
 pub mod memory;
 pub mod mounts;

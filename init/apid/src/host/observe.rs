@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use machine_config::service::{Table, UnitId};
-use node_api::reply::{Cpu, Disk, Link, Memory, Mount, Pressure, Process, Usage};
+use node_api::reply::{Cpu, Disk, DiskHealth, Link, Memory, Mount, Pressure, Process, Usage};
+use node_common::disk_requests;
 
 use trust::pki::CertInfo;
 
@@ -41,6 +42,11 @@ impl Host {
 
     fn read(&self, path: &str) -> Option<String> {
         fs::read(self.path(path)).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    pub fn disk_health(&self) -> BTreeMap<String, DiskHealth> {
+        let text = self.read(disk_requests::HEALTH.trim_start_matches('/'));
+        text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
     }
 
     /// Sorted.

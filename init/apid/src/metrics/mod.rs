@@ -1,9 +1,10 @@
 //! Prometheus metrics.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use jiff::Timestamp;
-use node_api::reply::{BootMark, Config, Cpu, Memory, Pressure, Service, State, Usage, Version};
+use node_api::reply::{BootMark, Config, Cpu, DiskHealth, Memory, Pressure, Service, State, Usage, Version};
 
 use super::host::certificates::ExpiringCert;
 use super::logs::Counters;
@@ -20,6 +21,7 @@ pub struct Snapshot {
     pub pressure: Vec<Pressure>,
     pub memory: Memory,
     pub cpu: Option<Cpu>,
+    pub disks: BTreeMap<String, DiskHealth>,
     /// Empty while logd does not answer.
     pub logs: Vec<Counters>,
     pub certificates: Vec<ExpiringCert>,
@@ -33,6 +35,7 @@ pub fn render(snapshot: &Snapshot) -> String {
     let mut out = Text::default();
     machine(snapshot, &mut out);
     services(&snapshot.services, &mut out);
+    disks(&snapshot.disks, &mut out);
     logs(&snapshot.logs, &mut out);
     out.0
 }
@@ -135,6 +138,22 @@ fn services<'a>(services: &'a [Service], out: &mut Text) {
     add_usage("slipway_service_written_bytes_total", help, |u| Some(u.written_bytes), 1.0);
     add_usage("slipway_service_tasks", "Processes and threads of a service.", |u| Some(u.tasks), 1.0);
     add_usage("slipway_service_oom_kills_total", "OOM kills in a service.", |u| Some(u.oom_kills), 1.0);
+}
+
+fn disks(disks: &BTreeMap<String, DiskHealth>, out: &mut Text) {
+    let mut add = |name, help, value: fn(&DiskHealth) -> Option<f64>| {
+        out.add(
+            name,
+            help,
+            disks.iter().filter_map(|(disk, health)| Some((vec![("disk", disk.as_str())], value(health)?))),
+        );
+    };
+    add("slipway_disk_failing", "Whether a disk reports that it is failing.", |it| {
+        Some(f64::from(it.failing))
+    });
+    add("slipway_disk_wear_ratio", "Used part of an SSD's life.", |it| Some(float(it.wear_percent?) / 100.0));
+    add("slipway_disk_errors", "Media errors, or bad sectors.", |it| it.errors.map(float));
+    add("slipway_disk_temperature_celsius", "Temperature of a disk.", |it| it.celsius.map(float));
 }
 
 fn logs(counters: &[Counters], out: &mut Text) {

@@ -33,6 +33,11 @@ fn service(name: &str, state: State) -> Service {
 
 fn text() -> String {
     render(&Snapshot {
+        disks: [(
+            "sda".to_owned(),
+            DiskHealth { failing: false, wear_percent: Some(3), errors: Some(0), celsius: Some(40) },
+        )]
+        .into(),
         version: Version {
             api: "v1".to_owned(),
             slipway: "0.1.0".to_owned(),

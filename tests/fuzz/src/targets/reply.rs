@@ -170,6 +170,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         serial: Some(text()),
         holds: Some(text()),
         user: Some(text()),
+        health: None,
         holders: vec![text()],
         partitions: vec![part],
         read_bytes: 1,

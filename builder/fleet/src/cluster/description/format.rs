@@ -16,6 +16,7 @@ use machine_config::registry::Registries;
 use machine_config::snapshot_store::SnapshotStore;
 use machine_config::system::System;
 use machine_config::time_server::TimeServer;
+use machine_config::volumes::Volumes;
 use machine_config::{ClusterName, MachineName, Part, RoleName, Span};
 use schemars::JsonSchema;
 use serde::de::IgnoredAny;
@@ -273,6 +274,10 @@ pub struct PlannedMachine {
     #[serde(default)]
     #[schemars(example = true)]
     pub wipe: bool,
+    /// [Disks of their own](disks.md#more-disks) for `etcd`, `containerd` and `local` volumes, each selected like `disk`.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, serde_json::Value>", example = serde_json::json!({ "containerd": { "serial": "S4EWNX1K" } }))]
+    pub volumes: Volumes,
     /// The Node's label `topology.kubernetes.io/zone`, by which Kubernetes spreads pods.
     #[schemars(example = &"rack-a")]
     pub zone: Option<String>,

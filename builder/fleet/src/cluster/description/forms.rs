@@ -106,6 +106,9 @@ fn expand(document: &mut DeTable<'_>) {
         if let Some(disk) = machine.get_mut("disk") {
             table("path", disk);
         }
+        if let Some(DeValue::Table(volumes)) = machine.get_mut("volumes").map(Spanned::get_mut) {
+            volumes.iter_mut().for_each(|(_, disk)| table("path", disk));
+        }
         if let Some(cards) = machine.get_mut("cards") {
             if cards.get_ref().is_str() {
                 make_list(cards);

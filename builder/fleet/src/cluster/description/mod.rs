@@ -6,6 +6,7 @@ mod checks;
 mod diagnostics;
 mod disk;
 mod explain;
+mod extensions;
 mod files;
 mod format;
 mod forms;
@@ -17,6 +18,7 @@ mod service_addresses;
 mod site;
 mod site_checks;
 mod system;
+mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -59,6 +61,7 @@ pub struct Plan {
     /// Read by [`super::files::read`].
     pub manifests: Vec<ManifestFile>,
     pub files: Files,
+    pub extensions: extensions::Chosen,
     /// From `files`.
     pub certificates: Option<Certificate>,
     pub programs: Programs,
@@ -77,6 +80,7 @@ impl Plan {
         errors.finish()?;
         let mut errors = Diagnostics::new(&positions);
         checks::disks(&mut description, &mut errors);
+        volumes::check(&mut description, &mut errors);
         checks::networks(&description, &mut errors);
         site_checks::check(&description, &mut errors);
         addresses::check(&description, &mut errors);
@@ -93,6 +97,7 @@ impl Plan {
         description.files.paths().for_each(|path| addons::check_place("files", path, &mut errors));
         addons::check_manifests(&description.manifests, &mut errors);
         let addons = addons::choose(std::mem::take(&mut description.addons), &catalog.addons, &mut errors);
+        let extensions = extensions::choose(&description.system, &catalog.extensions, &mut errors);
         let endpoint = checks::endpoint(&description, &mut errors);
         service_addresses::check(&description, addons.get("metallb"), &endpoint, &mut errors);
         errors.finish()?;
@@ -131,6 +136,7 @@ impl Plan {
             kubernetes,
             addons,
             files,
+            extensions,
             certificates: None,
             programs,
             proxy,

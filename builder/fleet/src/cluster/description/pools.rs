@@ -9,6 +9,7 @@ use machine_config::link::Traffic;
 use machine_config::machine::DiskSelector;
 use machine_config::node_label::Taint;
 use machine_config::pool::{NAME_MAX, Pool, remove_after};
+use machine_config::volumes::Volumes;
 use machine_config::{MachineName, Part, RoleName, Span};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -81,6 +82,7 @@ impl PlannedPool {
             disk: self.disk.clone(),
             install: self.install,
             wipe: false,
+            volumes: Volumes::default(),
             zone: None,
             labels: self.labels.clone(),
             taints: self.taints.clone(),

@@ -44,7 +44,7 @@ pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
             format!("use at most {WORDS_MAX} arguments with {ARGUMENTS_MAX} bytes"),
         );
     }
-    if system.platform == Some(Platform::Vmware) && !system.guest_agents.contains(&GuestAgent::Vmware) {
+    if system.platform == Some(Platform::Vmware) && !system.components().contains(GuestAgent::Vmware.name()) {
         errors.add("system.platform", "the guest agent reads the user data: add guest-agents = [\"vmware\"]");
     }
     if let Some(oidc) = &plan.kubernetes.oidc {

@@ -5,8 +5,8 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use image_format::verity::{self, BLOCK_LEN};
 use image_format::{Digest, bios, esp, slot};
 
-use super::super::partition::Disk;
 use super::{InstallError, step};
+use crate::storage::partition::Disk;
 
 /// Bytes between two flushes. More would fill the memory with data for a slow disk.
 const FLUSH_INTERVAL: u64 = 64 << 20;
@@ -158,8 +158,8 @@ mod tests {
     use fatfs::{FileSystem, FsOptions};
     use image_format::uki;
 
-    use super::super::super::power_cuts::{self, Recorder};
     use super::*;
+    use crate::storage::power_cuts::{self, Recorder};
 
     /// A small disk with the ESP, the slot, and a last sector that shows when the installation was reported as complete.
     const ESP: (u64, u64) = (1 << 20, 1 << 20);

@@ -1,4 +1,4 @@
-//! The disks agent: tells operators what is on each disk, clears disks that they give up, and takes the order to reset the
+//! Tells operators what is on each disk, clears disks that they give up, and takes the order to reset the
 //! machine. Requests come from the node API.
 
 use std::io::{self, BufReader};
@@ -9,39 +9,20 @@ use std::time::Duration;
 
 use image_format::disk::{DISK_BYTES, ESP};
 use image_format::medium;
-use machine_config::service::Group;
 use node_api::limits::STALLED_WITHIN;
-use node_common::disk_requests::{DiskContent, DisksRequest, Identity, SOCKET};
-use node_common::files::FileError;
-use node_common::notify::Notifier;
+use node_common::disk_requests::{DiskContent, DisksRequest, Identity};
 use node_common::{disks, paths};
 use serde::Serialize;
 
-use super::choice::Disk;
-use super::content::Reset;
-use super::{observe, reset, wipe};
+use crate::storage::choice::Disk;
+use crate::storage::content::Reset;
+use crate::storage::{observe, reset, wipe};
 use crate::{machine, socket};
 
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs until an error.
-pub fn run() -> Result<(), FileError> {
-    let mut notifier = Notifier::from_environment();
-    let listener = socket::listen(Path::new(SOCKET), Group::Control)?;
-    notifier.ready();
-    thread::spawn(move || serve(&listener));
-    // PID 1 drops problems from before the service was ready.
-    thread::sleep(ERROR_PAUSE);
-    if let Some(problem) = cannot_install() {
-        notifier.problem(&problem);
-    }
-    loop {
-        thread::park();
-    }
-}
-
 /// One client at a time: the list of disks waits while a disk is being cleared.
-fn serve(listener: &UnixListener) {
+pub(super) fn serve(listener: &UnixListener) {
     loop {
         match listener.accept() {
             // An error means that the client has left.
@@ -106,7 +87,7 @@ fn find<'a>(disks: &'a [Disk], identity: &Identity) -> Result<&'a Disk, String> 
 }
 
 /// Why a machine that runs from a medium cannot install the system, although its config says so.
-fn cannot_install() -> Option<String> {
+pub(super) fn cannot_install() -> Option<String> {
     if !Path::new(paths::MEDIUM).join(medium::SLOT).exists() || !machine::load_plain().ok()?.install {
         return None;
     }
@@ -140,9 +121,9 @@ fn no_room(disk: &Path, bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::choice::tests::disk;
-    use super::super::content::Content;
     use super::*;
+    use crate::storage::choice::tests::disk;
+    use crate::storage::content::Content;
 
     #[test]
     fn only_the_confirmed_disk_is_found() {

@@ -23,8 +23,8 @@ use node_common::{disks, paths};
 use node_sys::uncached::Uncached;
 use node_sys::{block, host};
 
-use super::content;
 use crate::machine::{self, MachineError};
+use crate::storage::content;
 use write::{BootFiles, write_boot_files};
 pub(crate) use write::{check_slot, write_slot};
 

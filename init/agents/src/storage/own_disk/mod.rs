@@ -1,0 +1,145 @@
+//! Mounts the volumes that have a disk of their own. Their services start only after that.
+
+mod choice;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use machine_config::machine::DiskSelector;
+use machine_config::volumes::VolumeName;
+use node_common::notify::Notifier;
+use node_common::process::Outcome;
+use node_common::{disks, files};
+use node_sys::block;
+
+use self::choice::{Choice, Record, choose};
+use super::partition::{self, Layout};
+use super::volume::{self, Volume};
+use super::{
+    StorageError, apply, device, find_partition, format, make_directories, observe, partitioning, prepare,
+    random_guids, select,
+};
+use crate::machine;
+
+/// On DATA, so that `slipway reset --keep-data` keeps the volumes.
+const RECORDS: &str = "/var/lib/slipway-volumes";
+const POLL: Duration = Duration::from_secs(2);
+/// A disk may only be slow.
+const REPLACE_AFTER: Duration = Duration::from_secs(30);
+
+pub fn run(names: &[VolumeName]) -> Outcome {
+    let (mut notifier, started) = (Notifier::from_environment(), Instant::now());
+    for name in names {
+        // A new config may select another disk.
+        while let Some(selector) = machine::load_plain()?.volumes.get(*name) {
+            let Some(problem) = attempt(*name, selector, started, &mut notifier)? else { break };
+            notifier.problem(&format!("waiting for the volume {name}: {problem}"));
+            thread::sleep(POLL);
+        }
+    }
+    notifier.solved("has found its disks");
+    Ok(())
+}
+
+/// Returns why the volume is not mounted yet.
+fn attempt(
+    name: VolumeName,
+    selector: &DiskSelector,
+    started: Instant,
+    notifier: &mut Notifier,
+) -> Result<Option<String>, StorageError> {
+    let volume = &volume::named(name);
+    let (target, records) = (Path::new(volume.target), Path::new(RECORDS));
+    // This task may have failed after the mount.
+    if disks::below(target).map_err(device("finding the device of", target))?.is_none() {
+        files::make_directory(records, 0o700)?;
+        files::make_directory(target, volume.mode)?;
+        // Two volumes must not take the same blank disk.
+        let _lock = File::open(records)
+            .and_then(|file| file.lock().map(|()| file))
+            .map_err(device("locking", records))?;
+        let (disks, record) = (observe::list_disks(), load(name)?);
+        if record.is_none() && fs::read_dir(target).map_err(device("listing", target))?.next().is_some() {
+            return Ok(Some(format!(
+                "it would hide the files in {}: slipway reset removes them",
+                volume.target
+            )));
+        }
+        let disk = match choose(&disks, selector, record.as_ref()) {
+            Choice::Wait(problem) => return Ok(Some(problem)),
+            Choice::Format(disk, _)
+                if record.as_ref().is_some_and(|it| it.is_formatted) && started.elapsed() < REPLACE_AFTER =>
+            {
+                return Ok(Some(format!("its disk is missing, and {} will replace it", disk.path.display())));
+            }
+            Choice::Format(disk, guid) => create(name, volume, &disk.path, selector, guid).map(|()| disk)?,
+            Choice::Use(disk) => {
+                match record.filter(|record| record.selector != *selector) {
+                    Some(old) if select::matches(selector, disk) => {
+                        save(name, &Record { selector: selector.clone(), ..old })?
+                    }
+                    Some(_) => notifier
+                        .status(&format!("{name} stays on {} until you detach it", disk.path.display())),
+                    None => {}
+                }
+                disk
+            }
+        };
+        if let Err(error) = prepare::grow(&disk.path, volume.target, notifier) {
+            tracing::warn!(%error, "{name} keeps its size");
+        }
+        apply::mount(volume, &find_partition(&disk.path, volume.label)?)?;
+    }
+    make_directories(|path| path.starts_with(target)).map(|()| None)
+}
+
+fn create(
+    name: VolumeName,
+    volume: &Volume,
+    path: &Path,
+    selector: &DiskSelector,
+    guid: Option<[u8; 16]>,
+) -> Result<(), StorageError> {
+    let mut guids = random_guids()?;
+    guids.disk = guid.unwrap_or(guids.disk);
+    let record = Record { selector: selector.clone(), guid: guids.disk, is_formatted: false };
+    save(name, &record)?;
+    let (mut disk, size, sector_size) = prepare::open(path)?;
+    // Keeps udev from opening the disk.
+    disk.lock().map_err(device("locking", path))?;
+    // With a table in place, mke2fs may have begun. A torn second table would then leave data of an unknown kind.
+    if disks::partition(&observe::sysfs(path), volume.label).ok().flatten().and(guid).is_none() {
+        partition::partition(&mut disk, size, sector_size, Layout::Volume(volume.label), &guids)
+            .map_err(partitioning(path))?;
+        block::reread_partitions(&disk).map_err(device("re-reading the partitions of", path))?;
+    }
+    format::create(&find_partition(path, volume.label)?, volume)?;
+    partition::finish(&mut disk).map_err(device("removing the marker on", path))?;
+    save(name, &Record { is_formatted: true, ..record })
+}
+
+/// The volume gets an empty file system before its next mount.
+pub(super) fn format_again(name: VolumeName) -> Result<(), StorageError> {
+    load(name)?.map_or(Ok(()), |record| save(name, &Record { is_formatted: false, ..record }))
+}
+
+fn record_path(name: VolumeName) -> PathBuf {
+    Path::new(RECORDS).join(format!("{name}.json"))
+}
+
+fn load(name: VolumeName) -> Result<Option<Record>, StorageError> {
+    let path = record_path(name);
+    match files::read(&path, 64 << 10) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        bytes => serde_json::from_slice(&bytes?).map_err(io::Error::from).map_err(device("reading", &path)),
+    }
+}
+
+fn save(name: VolumeName, record: &Record) -> Result<(), StorageError> {
+    let path = record_path(name);
+    let bytes = serde_json::to_vec(record).map_err(io::Error::from).map_err(device("writing", &path))?;
+    files::replace(&path, &bytes, 0o600)?;
+    Ok(())
+}
