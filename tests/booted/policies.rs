@@ -25,12 +25,18 @@ pub fn trials() -> Vec<Trial> {
 }
 
 pub fn ingress(cluster: &Cluster) -> Result<()> {
+    ingress_within(cluster, SHORT)
+}
+
+pub fn ingress_within(cluster: &Cluster, timeout: Duration) -> Result<()> {
     let ask = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "get", "http://echo/"]);
     // Other tests restart machines.
     wait::until("the client reaches the Service", TIMEOUT, ask)?;
     let service = cluster.get(&["service", "echo"])?;
     let url =
         format!("http://{}/", service["spec"]["clusterIP"].as_str().context("the Service has no address")?);
+    // A failed lookup must not count as a refusal.
+    let ask = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "get", &url]);
     let latency = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "time", &url]);
     print!("without a policy: {}", latency()?);
     let policy = json!({
@@ -43,12 +49,12 @@ pub fn ingress(cluster: &Cluster) -> Result<()> {
         },
     });
     cluster.apply(&policy.to_string())?;
-    wait::until("the policy refuses the client", SHORT, || match ask() {
+    wait::until("the policy refuses the client", timeout, || match ask() {
         Ok(answer) => bail!("the answer is {answer:?}"),
         Err(_) => Ok(()),
     })?;
     cluster.kubectl(&["label", "pod", "client", "friend=yes"])?;
-    wait::until("the policy allows the client", SHORT, ask)?;
+    wait::until("the policy allows the client", timeout, ask)?;
     print!("with a policy: {}", latency()?);
     cluster.kubectl(&["delete", "networkpolicy", "echo"])?;
     cluster.kubectl(&["label", "pod", "client", "friend-"]).map(drop)

@@ -14,6 +14,7 @@ const FILES: &str = r#"cp --recursive --no-preserve=mode "$1"/{node/filesystem,c
     chmod +x etc/rc.local etc/service/available/*/run
     sed -i 's/krt_tunnel = [^;]*;//' etc/calico/confd/templates/*
     ln -s which.debianutils usr/bin/which
+    ln -s ../sbin/birdc usr/bin/birdcl
     mkdir -p run usr/local/bin && ln -s ../run var/run
     mkdir -m 777 status profiles"#;
 
@@ -41,6 +42,7 @@ pub fn install(cluster: &Cluster, routing: Routing) -> Result<()> {
     for (old, new) in [
         ("# - name: CALICO_IPV4POOL_CIDR", "- name: CALICO_IPV4POOL_CIDR"),
         (r#"#   value: "192.168.0.0/16""#, "  value: 10.244.0.0/16"),
+        ("- name: SLEEP", "- { name: SKIP_CNI_BINARIES, value: portmap }\n            - name: SLEEP"),
         tunnel,
     ] {
         ensure!(manifest.contains(old), "{file} lacks {old}");

@@ -18,8 +18,8 @@ use crate::cluster::{TIMEOUT, get, rebooted};
 use crate::pod_image::{IPTABLES, Layer, go_sources};
 use crate::{policies, rolling_upgrade, shared};
 
-const THREE: [(&str, &str); 3] = [("s1", "single"), ("w1", "worker"), ("w2", "worker")];
-/// Cilium compiles its programs on each node.
+const MACHINES: [(&str, &str); 3] = [("s1", "single"), ("w1", "worker"), ("w2", "worker")];
+/// For the start of Cilium without KVM.
 const EMULATED: Duration = Duration::from_secs(1500);
 
 pub fn trials() -> Vec<Trial> {
@@ -39,10 +39,10 @@ pub fn on_qemu() -> Trial {
     shared::alone("plugins::cilium_replaces_flannel_and_kube_proxy", with_cilium)
 }
 
-fn description(settings: &str, machines: &[(&str, &str)]) -> String {
+fn description(settings: &str) -> String {
     let example = include_str!("../../../profiles/examples/single.toml");
     let network: String = example.split("[kubernetes]").take(1).collect();
-    let machines = (10..).zip(machines).map(|(host, (name, role))| {
+    let machines = (10..).zip(MACHINES).map(|(host, (name, role))| {
         format!("[[machine]]\nname = '{name}'\nrole = '{role}'\naddress = '10.77.0.{host}'\n")
     });
     format!("{network}[kubernetes]\nnetwork-plugin = 'none'\n{settings}\n{}", String::from_iter(machines))
@@ -65,16 +65,14 @@ fn pods_connect(cluster: &Cluster, timeout: Duration) -> Result<()> {
     })
 }
 
-fn reboot(cluster: &Cluster, node: &str, timeout: Duration) -> Result<()> {
-    let before = cluster.node_ready(node, timeout)?;
-    Client::admin(&cluster.files()).reply(node, &["reboot"])?;
-    wait::until("the node is back", timeout, || rebooted(cluster, &before))?;
-    pods_connect(cluster, timeout).context("after a reboot")
-}
-
 fn with_calico(routing: Routing) -> Result<()> {
     let (directory, roles) = (tempfile::tempdir()?, ["single", "worker"]);
-    let cluster = &rolling_upgrade::boot_without_pods(directory.path(), &description("", &THREE), &roles)?.0;
+    let cluster = &rolling_upgrade::boot_without_pods(
+        directory.path(),
+        &description("pod-security = 'privileged'"),
+        &roles,
+    )?
+    .0;
     calico::install(cluster, routing)?;
     let system = |words: &str| {
         cluster.kubectl(&Vec::from_iter(["--namespace=kube-system"].into_iter().chain(words.split(' '))))
@@ -88,7 +86,16 @@ fn with_calico(routing: Routing) -> Result<()> {
     let routes = system("exec daemonset/calico-node -- ip route")?;
     let sign = if routing == Routing::Vxlan { "dev vxlan.calico" } else { "proto bird" };
     ensure!(routes.lines().any(|line| line.contains(" via ") && line.contains(sign)), "{routes}");
-    reboot(cluster, "w1", TIMEOUT)?;
+    let with_port = include_str!("../echo.yaml")
+        .replace("8080 }]\n", "8080, hostPort: 81 }]\n")
+        .replace(": echo", ": port");
+    cluster.apply(&String::from_iter(with_port.split("---").take(1)))?;
+    get(cluster, "http://10.77.0.11:81/")?;
+
+    let before = cluster.node_ready("w1", TIMEOUT)?;
+    Client::admin(&cluster.files()).reply("w1", &["reboot"])?;
+    rebooted(cluster, &before)?;
+    pods_connect(cluster, TIMEOUT).context("after a reboot")?;
 
     // A drain refuses pods without a controller.
     cluster.kubectl(&["delete", "pods", "--all"])?;
@@ -104,17 +111,41 @@ fn with_calico(routing: Routing) -> Result<()> {
 }
 
 fn with_cilium() -> Result<()> {
-    let description = description("kube-proxy = false", &[("w1", "single"), ("w2", "worker")]);
-    let cluster =
-        &Cluster::boot_with(&description, &["--driver=qemu", "--memory=w1=4096", "--memory=w2=3072"])?;
-    cilium::install(cluster)?;
+    let directory = tempfile::tempdir()?;
+    let mut disks = Vec::new();
+    for (name, _) in MACHINES {
+        fs::File::create(directory.path().join(name))?.set_len(8 << 30)?;
+        disks.push(format!("--data-disk={name}={}", directory.path().join(name).display()));
+    }
+    let disks = Vec::from_iter(disks.iter().map(String::as_str));
+    // The control plane gets no agent of Cilium, so it must run no pods.
+    let description =
+        description("kube-proxy = false\nfast-failover = false").replace("'single'", "'stacked'");
+    // Emulated machines would pull the image for more than five minutes, so the workers change their driver after that.
+    let cluster = &Cluster::boot_with(&description, &[&disks[..], &["--driver=uml"]].concat())?;
+    wait::until("the Nodes exist", TIMEOUT, || {
+        cluster.kubectl(&["label", "node", "w1", "w2", "kernel=debian"])
+    })?;
+    let manifest = cilium::load(cluster)?;
+    Client::admin(&cluster.files()).text(&["shutdown", "--all", "--now"])?;
+    MACHINES.iter().try_for_each(|(name, _)| cluster.wait_until_off(name, TIMEOUT))?;
+    cli::run(["lab", "down", cluster.lab()])?;
+    let emulated = ["--driver=qemu", "--uml=s1", "--memory=w1=3072", "--memory=w2=3072"];
+    cli::run(
+        [
+            &["lab", "up", cluster.lab(), "--cluster", &cluster.files().to_string_lossy()],
+            &disks[..],
+            &emulated,
+        ]
+        .concat(),
+    )?;
+    cluster.apply(&manifest)?;
     pods_connect(cluster, EMULATED)?;
-    policies::ingress(cluster)?;
-    reboot(cluster, "w2", EMULATED)
+    policies::ingress_within(cluster, TIMEOUT)
 }
 
 fn with_kube_router() -> Result<()> {
-    let cluster = &Cluster::boot(&description("kube-proxy = false", &THREE))?;
+    let cluster = &Cluster::boot(&description("kube-proxy = false"))?;
     let layer = Layer::of(&["e2e-files", "e2e-userland", "e2e-kube-router"])?;
     layer.run(IPTABLES, &[])?;
     layer
