@@ -24,6 +24,7 @@ jobs:
           - cluster
           - conformance
           - disasters
+          - disks
           - docs
           - earlier-releases
           - failover

@@ -25,6 +25,7 @@ mod life;
 mod links;
 mod lost_nodes;
 mod machines;
+mod more_disks;
 mod network_boot;
 mod other_host;
 mod outage;
@@ -43,6 +44,7 @@ mod single;
 mod site_tools;
 mod sites;
 mod stacked;
+mod storage_drivers;
 mod system;
 mod three;
 mod trials;
@@ -66,7 +68,7 @@ fn main() -> ExitCode {
     let mut trials: Vec<Trial> = if cli::driver() == "qemu" {
         // Emulation is slow, so QEMU runs only tests that depend on its kernel.
         [
-            vec![integrity::on_qemu(), plugins::on_qemu(), pools::on_qemu()],
+            vec![integrity::on_qemu(), plugins::on_qemu(), more_disks::on_qemu()],
             bad_upgrade::on_qemu(),
             kexec::trials(),
             single::trials(),
@@ -101,6 +103,8 @@ fn main() -> ExitCode {
             lost_nodes::trials(),
             pools::trials(),
             plugins::trials(),
+            storage_drivers::trials(),
+            more_disks::trials(),
             clouds::trials(),
             rolling_upgrade::trials(),
             life::trials(),

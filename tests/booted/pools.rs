@@ -48,15 +48,6 @@ pub fn trials() -> Vec<Trial> {
     ]
 }
 
-pub fn on_qemu() -> Trial {
-    shared::alone("pools::a_member_boots_from_the_network", || {
-        let cluster = &Cluster::boot_with(EXAMPLE, &["--driver=qemu", "--boot=pxe"])?;
-        resize(cluster, &["1", "--timeout=1200"])?;
-        let [name] = members(cluster)?;
-        cluster.node_ready(&name, TIMEOUT).map(drop)
-    })
-}
-
 fn description() -> String {
     let listed = "[[machine]]\nname = 'w1'\nrole = 'worker'\naddress = '10.77.0.33'\n[[pool]]";
     EXAMPLE
@@ -195,9 +186,10 @@ fn stolen(cluster: &Cluster) -> Result<()> {
 }
 
 fn leave(cluster: &Cluster) -> Result<()> {
+    resize(cluster, &["2"])?;
+    let [first, _] = members(cluster)?;
     let narrower = edit(cluster, |text| text.replace("10.77.0.128/26", "10.77.0.160/27"));
     ensure!(narrower.is_err_and(|error| error.to_string().contains("outside the new `subnet`")));
-    let [first, _] = members(cluster)?;
     cluster.apply(&VOLUME.replace("MEMBER", &first))?;
     let delete = || edit(cluster, |text| text.split("[[pool]]").take(1).collect());
     ensure!(delete().is_err_and(|error| error.to_string().contains("has local volumes")));

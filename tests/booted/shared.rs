@@ -17,7 +17,7 @@ static RUNNING: Mutex<Option<Running>> = Mutex::new(None);
 pub fn run<T: Any + Send>(
     name: &'static str,
     boot: impl FnOnce() -> Result<T>,
-    test: fn(&T) -> Result<()>,
+    test: impl FnOnce(&T) -> Result<()>,
 ) -> Result<(), Failed> {
     let mut slot = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let present = slot.take().filter(|running| running.name == name);
