@@ -134,8 +134,11 @@ async fn openstack(server: &Server) -> Metadata {
 async fn hetzner(server: &Server) -> Metadata {
     let value = async |key: &str| server.text(&format!("/hetzner/v1/metadata/{key}")).await;
     // Hetzner has removed data centres from its API, so this key may go, too.
-    let zone = server.bytes("/hetzner/v1/metadata/availability-zone").await?;
-    let zone = String::from_utf8_lossy(zone.trim_ascii()).into_owned();
+    let zone = match server.send(Method::GET, "/hetzner/v1/metadata/availability-zone", String::new()).await?
+    {
+        Some(zone) if zone.is_empty() => return Err("the metadata has no zone yet".to_owned()),
+        zone => String::from_utf8_lossy(zone.unwrap_or_default().trim_ascii()).into_owned(),
+    };
     let instance = Instance {
         provider_id: format!("hcloud://{}", value("instance-id").await?),
         region: zone.split('-').next().unwrap_or_default().to_owned(),
