@@ -8,6 +8,7 @@ use toml::Table;
 
 use super::diagnostics::Diagnostics;
 use super::format::AddonChoice;
+use crate::cluster::directory::{ENCRYPTED_SECRETS, PLAN, SECRETS};
 
 /// Returns the add-ons that are on, with their settings.
 pub(super) fn choose(
@@ -38,9 +39,20 @@ pub(super) fn choose(
 
 /// `slipway cluster new` copies the files into the cluster's directory, with the same paths.
 pub(super) fn check_place(at: &str, path: &Path, errors: &mut Diagnostics<'_>) {
-    if !path.components().all(|part| matches!(part, Component::Normal(_))) {
-        errors.add(at, format!("{} is outside the description's directory", path.display()));
+    if let Some(problem) = wrong_place(path) {
+        errors.add(at, problem);
     }
+}
+
+pub(super) fn wrong_place(path: &Path) -> Option<String> {
+    let is_taken = [PLAN, SECRETS, ENCRYPTED_SECRETS, "admin.kubeconfig", ".gitignore", "node-api"]
+        .iter()
+        .any(|name| path.starts_with(name))
+        || path.extension().is_some_and(|end| end == "slipway");
+    if !path.components().all(|part| matches!(part, Component::Normal(_))) {
+        return Some(format!("{} is outside the description's directory", path.display()));
+    }
+    is_taken.then(|| format!("{} is a name of the cluster's own files: rename yours", path.display()))
 }
 
 pub(super) fn check_manifests(paths: &[PathBuf], errors: &mut Diagnostics<'_>) {

@@ -1,9 +1,9 @@
 //! The extensions that a description names.
 
 use std::fs;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use images::profile::{Extension, Extensions, extension};
 use machine_config::system::System;
 
@@ -32,9 +32,6 @@ pub(super) fn choose(system: &System, known: &Extensions, errors: &mut Diagnosti
         } else if Path::new(name).extension().is_some_and(|end| end == "toml") {
             let path = Path::new(name.trim_start_matches("./"));
             addons::check_place(AT, path, errors);
-            if ["cluster.toml", "secrets.toml"].iter().any(|taken| path == Path::new(taken)) {
-                errors.add(AT, format!("the cluster's directory has another {name}: rename the extension"));
-            }
             chosen.paths.push(path.to_owned());
         } else {
             let known = Vec::from_iter(known.keys().cloned()).join(", ");
@@ -53,13 +50,16 @@ impl Chosen {
     }
 
     pub(crate) fn read(&mut self, directory: &Path) -> Result<()> {
-        let read = |path: PathBuf| {
+        let read = |name: &PathBuf| {
+            let path = directory.join(name);
             let extension = Extension::parse(&path, &text::read(&path).context("`extensions` names it")?)?;
             for source in extension.sources() {
-                let is_inside =
-                    source.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+                let place = name.with_file_name(source.strip_prefix(".").unwrap_or(source));
+                if let Some(problem) = addons::wrong_place(&place) {
+                    bail!("{}: {problem}", path.display());
+                }
                 ensure!(
-                    is_inside && path.with_file_name(source).is_file(),
+                    path.with_file_name(source).is_file(),
                     "{}: its directory has no file {}",
                     path.display(),
                     source.display()
@@ -67,7 +67,7 @@ impl Chosen {
             }
             Ok(extension)
         };
-        self.own = self.paths.iter().map(|path| read(directory.join(path))).collect::<Result<_>>()?;
+        self.own = self.paths.iter().map(read).collect::<Result<_>>()?;
         directory.clone_into(&mut self.directory);
         Ok(())
     }
@@ -130,5 +130,15 @@ mod tests {
             let error = read(Path::new("/none"), list).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
         }
+    }
+
+    #[test]
+    fn an_extension_cannot_copy_the_secrets_into_images() {
+        let directory = tempfile::tempdir().unwrap();
+        let text = "description = ''\nfiles.file = [{ path = '/usr/x', source = './secrets.toml' }]";
+        fs::write(directory.path().join("x.toml"), text).unwrap();
+        assert!(
+            read(directory.path(), "'x.toml'").unwrap_err().to_string().contains("the cluster's own files")
+        );
     }
 }
