@@ -49,15 +49,21 @@ pub fn ingress_within(cluster: &Cluster, timeout: Duration) -> Result<()> {
         },
     });
     cluster.apply(&policy.to_string())?;
-    wait::until("the policy refuses the client", timeout, || match ask() {
-        Ok(answer) => bail!("the answer is {answer:?}"),
-        Err(_) => Ok(()),
-    })?;
+    wait::until("the policy refuses the client", timeout, || (0..2).try_for_each(|_| refused(ask())))?;
     cluster.kubectl(&["label", "pod", "client", "friend=yes"])?;
     wait::until("the policy allows the client", timeout, ask)?;
     print!("with a policy: {}", latency()?);
     cluster.kubectl(&["delete", "networkpolicy", "echo"])?;
     cluster.kubectl(&["label", "pod", "client", "friend-"]).map(drop)
+}
+
+/// The error must be that of the request, and not of `kubectl exec`.
+fn refused(outcome: Result<String>) -> Result<()> {
+    match outcome {
+        Ok(answer) => bail!("the answer is {answer:?}"),
+        Err(error) if format!("{error:#}").contains("Get \"http://") => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Needs the image `storage:1`.
@@ -79,7 +85,7 @@ pub fn sidecar(cluster: &Cluster) -> Result<()> {
     let link_local = format!("[{}%25eth0]", Ipv6Addr::from(u128::from_str_radix(digits, 16)?));
     ask(&["guarded", "--container=sidecar"], &link_local)?;
     for host in [address, &link_local] {
-        ensure!(ask(&["stranger"], host).is_err(), "the stranger reaches {host}");
+        refused(ask(&["stranger"], host)).with_context(|| format!("the stranger asks {host}"))?;
     }
     cluster.kubectl(&["delete", "pod", "guarded", "friend", "stranger"]).map(drop)
 }
