@@ -45,6 +45,7 @@ pub fn trials() -> Vec<Trial> {
         trial("members_leave_with_their_pool", leave),
         shared::alone("pools::members_upgrade_and_get_new_cas", upgrade),
         shared::alone("pools::twenty_machines_boot_from_one_config", twenty),
+        shared::alone("pools::a_member_boots_over_the_network", network_boot),
     ]
 }
 
@@ -228,4 +229,11 @@ fn twenty() -> Result<()> {
     let replies = Client::admin(&cluster.files()).results(&["status"])?;
     ensure!(replies.iter().filter(|it| it["reply"].is_object()).count() == 21, "{replies:?}");
     Ok(())
+}
+
+fn network_boot() -> Result<()> {
+    let cluster = &Cluster::boot_with(EXAMPLE, &["--driver=qemu", "--boot=pxe", "--uml=s1"])?;
+    resize(cluster, &["1"])?;
+    let [member] = members(cluster)?;
+    cluster.node_ready(&member, TIMEOUT).map(drop)
 }
