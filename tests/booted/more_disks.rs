@@ -30,6 +30,7 @@ pub fn trials() -> Vec<Trial> {
         trial("file_systems_are_trimmed_in_a_new_week", |cluster, _| trim(cluster)),
         trial("services_wait_for_their_disks_and_take_no_spare", missing),
         trial("an_edited_selector_replaces_a_lost_disk", replace),
+        trial("a_reset_leaves_the_disks_of_volumes_until_they_are_wiped", |cluster, _| reset(cluster)),
     ]
 }
 
@@ -145,6 +146,7 @@ fn replace(cluster: &Cluster, disks: &Path) -> Result<()> {
         life::describe(cluster, &description().replace(from, to))
             .and_then(|()| life::change(cluster, &["apply"]))
     };
+    ensure!(apply("6 GiB", "7 GiB").is_err_and(|error| error.to_string().contains("detach that disk first")));
     cluster.power("kill", "s1")?;
     blank(&disks.join("containerd"), 7)?;
     cluster.power("start", "s1")?;
@@ -155,6 +157,12 @@ fn replace(cluster: &Cluster, disks: &Path) -> Result<()> {
     println!("{}", apply("6 GiB", "7 GiB")?);
     postgres::load_image(cluster)?;
     wait::until("the database is back", TIMEOUT, || postgres::has_its_row(cluster))
+}
+
+fn reset(cluster: &Cluster) -> Result<()> {
+    let client = Client::admin(&cluster.files());
+    client.text(&["reset", "s1", "--force", "--yes"])?;
+    shows("holds the volume slipway-local and stays untouched", || client.text(&["status", "--json"]))
 }
 
 fn health(bus: &str) -> Result<()> {

@@ -59,9 +59,18 @@ func grow(path string, before, size int64) error {
 		return err
 	}
 	defer v.directory.Close()
+	var present quota
+	if err := v.quotactl(getQuota, &present); err != nil {
+		return err
+	}
+	// An interrupted call must not leave a quota without room.
+	if err := checkSpace(filepath.Dir(path), quota{hardBlocks: blocksOf(size), usedBytes: present.hardBlocks * quotaBlock}); err != nil {
+		return err
+	}
 	if err := v.limit(size); err != nil {
 		return err
 	}
+	// Another volume may have grown at the same time.
 	if err := checkSpace(filepath.Dir(path)); err != nil {
 		return errors.Join(err, v.limit(before))
 	}
@@ -105,14 +114,17 @@ func (v *volume) limit(size int64) error {
 		}
 		v.project = wanted.project
 	}
-	blocks := uint64((size + quotaBlock - 1) / quotaBlock)
 	var disk unix.Statfs_t
 	// The volume itself reports its quota.
 	if err := unix.Statfs(filepath.Dir(v.directory.Name()), &disk); err != nil {
 		return err
 	}
 	files := shareOfInodes(uint64(size), disk.Blocks*uint64(disk.Bsize), disk.Files)
-	return v.quotactl(setQuota, &quota{hardBlocks: blocks, hardFiles: files, valid: blockLimits | fileLimits})
+	return v.quotactl(setQuota, &quota{hardBlocks: blocksOf(size), hardFiles: files, valid: blockLimits | fileLimits})
+}
+
+func blocksOf(size int64) uint64 {
+	return uint64((size + quotaBlock - 1) / quotaBlock)
 }
 
 // shareOfInodes gives a volume the same part of the disk's inodes as of its bytes, so the reserve holds for both.
@@ -121,8 +133,8 @@ func shareOfInodes(size, total, inodes uint64) uint64 {
 	return 1 + size/max(1, total/max(1, inodes))
 }
 
-// checkSpace returns an error if the disk cannot hold all volumes of a directory when they are full.
-func checkSpace(parent string) error {
+// checkSpace returns an error if the disk cannot hold all volumes of a directory and these quotas when they are full.
+func checkSpace(parent string, quotas ...quota) error {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(parent, &disk); err != nil {
 		return err
@@ -131,7 +143,6 @@ func checkSpace(parent string) error {
 	if err != nil {
 		return err
 	}
-	var quotas []quota
 	for _, entry := range entries {
 		v, err := openVolume(filepath.Join(parent, entry.Name()))
 		if errors.Is(err, fs.ErrNotExist) {

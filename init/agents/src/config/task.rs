@@ -15,6 +15,7 @@ use super::configs::Configs;
 use super::live::{needs_reboot, on_trial};
 use super::offer::{self, Offer};
 use super::{member, observe, record, trial};
+use crate::storage::own_disk;
 use node_api::reply::TrialPhase;
 use node_common::image::Image;
 use node_common::notify::Notifier;
@@ -177,6 +178,10 @@ fn answer(
         offer.answer(&Ok(configs.change(false)));
         return Ok(());
     };
+    if let Err(reason) = own_disk::check_change(&configs.running.volumes, &accepted.config.volumes) {
+        offer.answer(&Err(reason));
+        return Ok(());
+    }
     let serial = accepted.config.header.serial;
     let network = on_trial(&configs.running, &accepted.config).filter(|_| offer.is_trial);
     if let Some(trial) = configs.trial() {

@@ -16,23 +16,35 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// ATA's attributes for reallocated and pending sectors, and for errors that the disk could not correct.
 const ATA_ERRORS: [u64; 3] = [5, 197, 187];
 
-pub(super) fn publish() -> Result<(), FileError> {
-    let read = |disk: fs::DirEntry| {
-        let name = disk.file_name().into_string().ok()?;
-        if !(name.starts_with("sd") || name.starts_with("nvme")) || !disks::is_local(&disk.path()) {
-            return None;
+/// By the kernel's sequence number, which a replacement does not inherit.
+pub(super) type Readings = BTreeMap<String, DiskHealth>;
+
+/// `known` has the readings before. A disk that sleeps or does not answer keeps its last one, and so its alarm.
+pub(super) fn publish(known: &mut Readings) -> Result<(), FileError> {
+    let mut before = std::mem::take(known);
+    let mut all = BTreeMap::new();
+    for disk in fs::read_dir("/sys/block").into_iter().flatten().flatten() {
+        let (name, path) = (disk.file_name().to_string_lossy().into_owned(), disk.path());
+        if !(name.starts_with("sd") || name.starts_with("nvme")) || !disks::is_local(&path) {
+            continue;
         }
-        let mut smartctl = Command::new("/usr/sbin/smartctl");
-        smartctl.args(["--json=c", "--nocheck=standby", "--health", "--attributes", "--log=ssd"]);
-        // Its exit status has a bit for each kind of finding.
-        let output = process::output(smartctl.arg(disks::node(&disk.path())), TIMEOUT);
-        let output = output.inspect_err(|error| tracing::warn!(%error, name, "running smartctl")).ok()?;
-        Some((name, parse(&serde_json::from_slice(&output.stdout).ok()?)?))
-    };
-    let all: BTreeMap<_, _> =
-        fs::read_dir("/sys/block").into_iter().flatten().flatten().filter_map(read).collect();
+        let number = fs::read_to_string(path.join("diskseq")).unwrap_or_else(|_| name.clone());
+        if let Some(health) = read(&disks::node(&path)).or_else(|| before.remove(&number)) {
+            known.insert(number, health.clone());
+            all.insert(name, health);
+        }
+    }
     // This type always encodes.
     files::replace(Path::new(HEALTH), &serde_json::to_vec(&all).unwrap_or_default(), 0o644).map(drop)
+}
+
+fn read(disk: &Path) -> Option<DiskHealth> {
+    let mut smartctl = Command::new("/usr/sbin/smartctl");
+    smartctl.args(["--json=c", "--nocheck=standby", "--health", "--attributes", "--log=ssd"]);
+    // Its exit status has a bit for each kind of finding.
+    let output = process::output(smartctl.arg(disk), TIMEOUT);
+    let output = output.inspect_err(|error| tracing::warn!(%error, ?disk, "running smartctl")).ok()?;
+    parse(&serde_json::from_slice(&output.stdout).ok()?)
 }
 
 /// `None` for a disk without SMART, and for one that sleeps.

@@ -28,8 +28,9 @@ pub fn run() -> Result<(), FileError> {
     if let Some(problem) = server::cannot_install() {
         notifier.problem(&problem);
     }
+    let mut readings = health::Readings::new();
     loop {
-        for error in [health::publish(), trim::if_due()].into_iter().filter_map(Result::err) {
+        for error in [health::publish(&mut readings), trim::if_due()].into_iter().filter_map(Result::err) {
             tracing::warn!(%error, "looking after the disks");
         }
         thread::sleep(PAUSE);

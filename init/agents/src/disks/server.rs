@@ -1,5 +1,4 @@
-//! Tells operators what is on each disk, clears disks that they give up, and takes the order to reset the
-//! machine. Requests come from the node API.
+//! Answers the node API's requests: list disks, clear one, reset the machine.
 
 use std::io::{self, BufReader};
 use std::os::unix::net::{UnixListener, UnixStream};

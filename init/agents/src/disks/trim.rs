@@ -11,31 +11,39 @@ use node_sys::block;
 
 use crate::storage;
 
-/// Has the number of the last week.
-const STAMP: &str = "/var/lib/slipway-trimmed";
+/// Has a line for each file system: the last week, and the mount point.
+const STAMPS: &str = "/var/lib/slipway-trimmed";
 const WEEK: i64 = 7 * 24 * 3600;
 
 pub(super) fn if_due() -> Result<(), FileError> {
-    let now = week(Timestamp::now(), &files::read_text(Path::new(paths::MACHINE_ID), 64)?).to_string();
-    let last = files::read_text(Path::new(STAMP), 64).ok();
-    if last.as_ref() == Some(&now) {
+    // The pki agent starts after the clock is set.
+    if !Path::new(paths::API).join("tls.crt").exists() {
         return Ok(());
     }
-    // A first boot has enough to do.
-    if last.is_some() {
-        storage::mount_points()
-            .filter(|path| matches!(disks::below(Path::new(path)), Ok(Some(_))))
-            .for_each(trim);
-    }
-    files::replace(Path::new(STAMP), now.as_bytes(), 0o600).map(drop)
+    let now = week(Timestamp::now(), &files::read_text(Path::new(paths::MACHINE_ID), 64)?);
+    let stamps = files::read_text(Path::new(STAMPS), 1024).ok();
+    let done = storage::mount_points().filter_map(|path| {
+        let stamp = format!("{now} {path}\n");
+        // A first boot has enough to do.
+        (stamps.as_ref().is_none_or(|stamps| stamps.contains(&stamp)) || trim(path)).then_some(stamp)
+    });
+    files::replace(Path::new(STAMPS), String::from_iter(done).as_bytes(), 0o600).map(drop)
 }
 
-fn trim(path: &str) {
+/// Returns whether the file system needs no further attempt.
+fn trim(path: &str) -> bool {
+    if !matches!(disks::below(Path::new(path)), Ok(Some(_))) {
+        return false;
+    }
     match File::open(path).and_then(|root| block::trim(&root)) {
         Ok(bytes) => tracing::info!(bytes, "trimmed {path}"),
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
-        Err(error) => tracing::warn!(%error, "trimming {path}"),
+        Err(error) => {
+            tracing::warn!(%error, "trimming {path}");
+            return false;
+        }
     }
+    true
 }
 
 /// Each machine's week begins at another time, because trimming can stall a member of etcd.

@@ -41,11 +41,12 @@ pub(super) struct Grown {
 /// Less space at the end of the disk is not worth a new table.
 const WORTHWHILE: u64 = 64 << 20;
 
-/// Gives the last partition the space that the disk has gained behind it. Returns `None` if there is no such space.
+/// Gives the partition `name` the space that the disk has gained behind it. Returns `None` if there is no such space.
 pub(super) fn grow(
     disk: &mut impl Disk,
     size: u64,
     sector_size: u64,
+    name: &str,
 ) -> Result<Option<Grown>, PartitionError> {
     let mut table = GPT::read_from(disk, sector_size)?;
     let align = ALIGNMENT.checked_div(sector_size).unwrap_or(1).max(1);
@@ -56,7 +57,9 @@ pub(super) fn grow(
     let last_usable = backup.saturating_sub(entries).saturating_sub(1);
     let end = last_usable.saturating_add(1).checked_div(align).unwrap_or(0).saturating_mul(align);
     let last = table.iter().filter(|(_, entry)| entry.is_used()).max_by_key(|(_, entry)| entry.ending_lba);
-    let Some((number, data)) = last else { return Ok(None) };
+    let Some((number, data)) = last.filter(|(_, entry)| entry.partition_name.as_str() == name) else {
+        return Ok(None);
+    };
     let (start, old_end) = (data.starting_lba, data.ending_lba.saturating_add(1));
     if end.saturating_sub(old_end).saturating_mul(sector_size) < WORTHWHILE {
         return Ok(None);
@@ -235,7 +238,8 @@ mod tests {
     fn data_grows_with_the_disk_and_the_other_partitions_stay() {
         let mut disk = enlarged();
         let before = check_partitions(&mut disk).unwrap();
-        let grown = grow(&mut disk, SIZE, 512).unwrap().unwrap();
+        assert_eq!(grow(&mut disk, SIZE, 512, disk::STATE.name).unwrap(), None, "another partition follows");
+        let grown = grow(&mut disk, SIZE, 512, disk::DATA.name).unwrap().unwrap();
         let after = check_partitions(&mut disk).unwrap();
         assert_eq!((grown.number, grown.start), (6, disk::start(&DATA)));
         assert_eq!(grown.start + grown.length, (SIZE / ALIGNMENT - 1) * ALIGNMENT);
@@ -245,13 +249,17 @@ mod tests {
         }
         assert_eq!(after[6].unique_partition_guid, before[6].unique_partition_guid);
         assert_eq!(content::read(&mut disk, SIZE).unwrap(), Content::Slipway);
-        assert_eq!(grow(&mut disk, SIZE, 512).unwrap(), None, "the disk has not grown again");
+        assert_eq!(
+            grow(&mut disk, SIZE, 512, disk::DATA.name).unwrap(),
+            None,
+            "the disk has not grown again"
+        );
     }
 
     #[test]
     fn growing_survives_power_cuts() {
         let mut recorder = Recorder::new(enlarged());
-        grow(&mut recorder, SIZE, 512).unwrap();
+        grow(&mut recorder, SIZE, 512, disk::DATA.name).unwrap();
         // DATA is used from now on.
         write_at(&mut recorder, SIZE - (2 << 20), &[1]).unwrap();
         power_cuts::check("growing DATA", &recorder.log(), &enlarged, &|disk| {

@@ -140,7 +140,7 @@ pub(super) fn prepare(notifier: &mut Notifier) -> Result<Prepared, StorageError>
         let prepared = |disk: &Disk| Ok(Prepared { disk: disk.path.clone(), reset: None });
         match choice {
             Choice::Use(disk) => {
-                if let Err(error) = grow(&disk.path, volume::DATA.target, notifier) {
+                if let Err(error) = grow(&disk.path, &volume::DATA, notifier) {
                     tracing::warn!(%error, "DATA keeps its size");
                 }
                 return prepared(disk);
@@ -230,11 +230,15 @@ fn format_partitions(path: &Path, disk: &mut File) -> Result<(), StorageError> {
 }
 
 /// Gives the last partition the rest of a disk that has grown.
-pub(super) fn grow(path: &Path, target: &str, notifier: &mut Notifier) -> Result<(), StorageError> {
+pub(super) fn grow(
+    path: &Path,
+    volume: &volume::Volume,
+    notifier: &mut Notifier,
+) -> Result<(), StorageError> {
     let (mut disk, size, sector_size) = open(path)?;
-    let grown = image::grow(&mut disk, size, sector_size).map_err(partitioning(path))?;
+    let grown = image::grow(&mut disk, size, sector_size, volume.label).map_err(partitioning(path))?;
     let Some(grown) = grown else { return Ok(()) };
-    notifier.status(&format!("{} has grown: {target} gets the new space", path.display()));
+    notifier.status(&format!("{} has grown: {} gets the new space", path.display(), volume.target));
     let number = i32::try_from(grown.number).unwrap_or(0);
     // The kernel cannot read the table again while the system runs from a partition.
     block::resize_partition(&disk, number, grown.start, grown.length)

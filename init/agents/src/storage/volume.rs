@@ -71,12 +71,14 @@ pub(super) struct Found {
     pub was_adding_quotas: bool,
 }
 
-/// `None` if the partition has other data. One of zeros gets a file system, for disks that were partitioned by hand.
+/// `None` if the partition has other data. STATE or DATA of zeros gets a file system, for disks that were
+/// partitioned by hand.
 pub(super) fn plan(volume: &Volume, found: &Found) -> Option<Vec<Step>> {
     let Some(ext) = content::ext(&found.head).filter(|ext| ext.label == volume.label) else {
-        return content::is_zero(&found.head).then(|| vec![Step::Create, Step::Mount]);
+        return ([STATE, DATA].contains(volume) && content::is_zero(&found.head))
+            .then(|| vec![Step::Create, Step::Mount]);
     };
-    let repairs = volume.has_quotas && found.was_adding_quotas;
+    let repairs = *volume == DATA && found.was_adding_quotas;
     let steps = [
         repairs.then_some(Step::Repair),
         Some(Step::Check),
@@ -106,6 +108,7 @@ mod tests {
         assert_eq!(plan(&DATA, &with(0)).unwrap(), [Create, Mount]);
         assert_eq!(plan(&DATA, &with(1)), None);
         assert_eq!(plan(&DATA, &made(&STATE)), None);
+        assert_eq!(plan(&named(VolumeName::Etcd), &with(0)), None);
     }
 
     #[test]
@@ -121,5 +124,7 @@ mod tests {
         assert_eq!(plan(&DATA, &old).unwrap(), [Check, AddQuotas, Mount, Grow(1 << 18)]);
         let interrupted = Found { was_adding_quotas: true, ..made(&DATA) };
         assert_eq!(plan(&DATA, &interrupted).unwrap(), [Repair, Check, AddQuotas, Mount]);
+        let local = &named(VolumeName::Local);
+        assert_eq!(plan(local, &Found { was_adding_quotas: true, ..made(local) }).unwrap(), [Check, Mount]);
     }
 }

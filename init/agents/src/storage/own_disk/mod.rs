@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use machine_config::machine::DiskSelector;
-use machine_config::volumes::VolumeName;
+use machine_config::volumes::{VolumeName, Volumes};
 use node_common::notify::Notifier;
 use node_common::process::Outcome;
 use node_common::{disks, files};
@@ -57,7 +57,7 @@ fn attempt(
         files::make_directory(records, 0o700)?;
         files::make_directory(target, volume.mode)?;
         // Two volumes must not take the same blank disk.
-        let _lock = File::open(records)
+        let lock = File::open(records)
             .and_then(|file| file.lock().map(|()| file))
             .map_err(device("locking", records))?;
         let (disks, record) = (observe::list_disks(), load(name)?);
@@ -87,10 +87,19 @@ fn attempt(
                 disk
             }
         };
-        if let Err(error) = prepare::grow(&disk.path, volume.target, notifier) {
+        drop(lock);
+        if let Err(error) = prepare::grow(&disk.path, volume, notifier) {
             tracing::warn!(%error, "{name} keeps its size");
         }
-        apply::mount(volume, &find_partition(&disk.path, volume.label)?)?;
+        match apply::mount(volume, &find_partition(&disk.path, volume.label)?) {
+            Err(StorageError::Occupied { path, .. }) => {
+                let path = path.display();
+                return Ok(Some(format!(
+                    "{path} has lost its file system: repair it, or run slipway disk wipe"
+                )));
+            }
+            outcome => outcome?,
+        }
     }
     make_directories(|path| path.starts_with(target)).map(|()| None)
 }
@@ -118,6 +127,25 @@ fn create(
     format::create(&find_partition(path, volume.label)?, volume)?;
     partition::finish(&mut disk).map_err(device("removing the marker on", path))?;
     save(name, &Record { is_formatted: true, ..record })
+}
+
+/// Fails if `next` selects another disk for a volume that still has its own. A later boot without it would start empty.
+pub(crate) fn check_change(now: &Volumes, next: &Volumes) -> Result<(), String> {
+    for name in VolumeName::ALL {
+        let Some(selector) = next.get(name).filter(|selector| now.get(name) != Some(selector)) else {
+            continue;
+        };
+        let record = load(name).map_err(|error| error.to_string())?;
+        if let Choice::Use(disk) = choose(&observe::list_disks(), selector, record.as_ref())
+            && !select::matches(selector, disk)
+        {
+            let disk = disk.path.display();
+            return Err(format!(
+                "the volume {name} is on {disk}: to give its data up, detach that disk first"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The volume gets an empty file system before its next mount.
