@@ -173,6 +173,9 @@ pub struct MachineSpec {
     /// Has the USB NIC of a server's management controller: with a carrier, and connected to nothing. Needs QEMU.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bmc: bool,
+    /// Has a TPM 2.0. Needs QEMU and swtpm.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tpm: bool,
     /// DHCP reserves it for the machine.
     pub address: Ipv4Addr,
     /// Default: one, with `mac` and `address`.

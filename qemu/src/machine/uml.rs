@@ -171,6 +171,7 @@ mod tests {
             mac: Mac([0x52, 0x54, 0, 0x4d, 0, 1]),
             nic: NicModel::Virtio,
             bmc: false,
+            tpm: false,
             address: Ipv4Addr::new(10, 77, 0, 21),
             cpu: Some(1),
             vcpus: 1,

@@ -76,6 +76,9 @@ pub struct HardwareArgs {
     /// Add the USB NIC of a server's management controller, which has a carrier and leads nowhere
     #[arg(long)]
     pub bmc: bool,
+    /// Add a TPM 2.0. Needs the program swtpm
+    #[arg(long, requires = "boot")]
+    pub tpm: bool,
     /// Take the UEFI firmware from this directory, which has OVMF_CODE_4M.fd and OVMF_VARS_4M.fd. Default: that of QEMU
     #[arg(long, value_name = "DIR", requires = "boot")]
     ovmf: Option<PathBuf>,
@@ -97,6 +100,7 @@ impl HardwareArgs {
             || self.disk_bus.is_some()
             || self.nic.is_some()
             || self.bmc
+            || self.tpm
             || self.ovmf.is_some();
         match named {
             Some(driver::Kind::Uml) if needs_qemu => {

@@ -110,6 +110,7 @@ pub fn describe(
             cables,
             nic: hardware.nic(),
             bmc: hardware.bmc,
+            tpm: hardware.tpm,
             address: machine.address,
             // QEMU has several threads, which the host's scheduler places better.
             cpu: cpu.filter(|_| !is_qemu),

@@ -4,6 +4,7 @@
 
 mod hardware;
 mod program;
+mod tpm;
 
 use std::ffi::OsString;
 use std::fs;
@@ -87,6 +88,7 @@ impl Driver for Qemu {
             hardware::nics(spec, place),
             hardware::guest_agent(place),
             hardware::bmc(spec),
+            if spec.tpm { tpm::start(place)? } else { Vec::new() },
         ];
         arguments.extend(devices.into_iter().flatten().map(OsString::from));
         Ok(Invocation {
@@ -169,6 +171,7 @@ mod tests {
             mac: Mac([0x52, 0x54, 0, 0x4d, 0, 1]),
             nic: NicModel::E1000e,
             bmc: false,
+            tpm: false,
             address: Ipv4Addr::new(10, 77, 0, 21),
             cpu: None,
             vcpus: 1,
