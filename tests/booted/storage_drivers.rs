@@ -34,6 +34,7 @@ pub fn trials() -> Vec<Trial> {
         trial("the_extension_of_the_docs_runs_its_service", own_extension),
         trial("longhorns_commands_attach_and_encrypt_a_disk", longhorn),
         trial("democratic_csis_commands_join_two_paths", democratic_csi),
+        trial("nvme_over_tcp_attaches_a_disk_that_the_system_ignores", nvme),
         trial("iscsi_volumes_outlast_a_minute_without_their_target", outage),
         trial("iscsi_volumes_outlast_a_reboot_and_an_upgrade", upgrade),
     ]
@@ -92,8 +93,8 @@ fn longhorn(cluster: &Cluster) -> Result<()> {
         appears $disk
         iscsiadm -m session -P 3 | grep "Attached scsi disk $(basename $(realpath $disk))"
         grep ID_SERIAL /host/run/udev/data/b$(stat --dereference --format %Hr:%Lr $disk)
-        echo key | beside 1 cryptsetup -q luksFormat --type luks2 --pbkdf pbkdf2 --iter-time 1 $disk -d /dev/stdin
-        echo key | beside 1 cryptsetup luksOpen $disk secret -d /dev/stdin
+        echo key | beside 1 cryptsetup -q luksFormat --type luks2 --pbkdf pbkdf2 --iter-time 1 $disk -d -
+        echo key | beside 1 cryptsetup luksOpen $disk secret -d -
         beside 1 vgcreate group /dev/mapper/secret
         beside 1 lvcreate --size 32M --name one group
         beside 1 mkfs.ext4 /dev/group/one
@@ -122,6 +123,28 @@ fn democratic_csi(cluster: &Cluster) -> Result<()> {
         host iscsiadm -m node -T $iqn:4 -u
         host nvme show-hostnqn | grep :w1$"#;
     driver(cluster, script).map(drop)
+}
+
+/// With the kernel's own target.
+fn nvme(cluster: &Cluster) -> Result<()> {
+    let script = r#"beside 1 mount --mkdir -t configfs none /mnt/config
+        cd /proc/1/root/mnt/config/nvmet
+        truncate --size=64M /host/var/nvme
+        mkdir -p ports/1 subsystems/test/namespaces/1
+        echo 1 > subsystems/test/attr_allow_any_host
+        echo -n /var/nvme > subsystems/test/namespaces/1/device_path
+        mkdir -p /var; ln -s /host/var/nvme /var/nvme
+        echo 1 > subsystems/test/namespaces/1/enable
+        for it in trtype=tcp adrfam=ipv4 traddr=127.0.0.1 trsvcid=4420; do echo ${it#*=} > ports/1/addr_${it%=*}; done
+        ln -s $PWD/subsystems/test ports/1/subsystems/test
+        host nvme connect --transport tcp --traddr 127.0.0.1 --trsvcid 4420 --nqn test
+        appears '/dev/disk/by-id/nvme-uuid.*'
+        echo row | dd of=$(echo /dev/disk/by-id/nvme-uuid.*) conv=sync,fsync
+        grep -q row /host/var/nvme"#;
+    driver(cluster, script)?;
+    let wiped = Client::admin(&cluster.files()).text(&["disk", "wipe", "w1", "nvme0n1", "--yes"]);
+    ensure!(wiped.as_ref().is_err_and(|error| error.to_string().contains("cannot be cleared")), "{wiped:?}");
+    driver(cluster, "host nvme disconnect --nqn test").map(drop)
 }
 
 fn outage(cluster: &Cluster) -> Result<()> {
