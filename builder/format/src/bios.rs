@@ -56,6 +56,14 @@ pub fn loader(boot: &[u8], core: &[u8]) -> io::Result<Vec<u8>> {
     Ok(loader)
 }
 
+/// Reads the boot loader of a disk, in the form of [`loader`].
+///
+/// # Errors
+/// If reading fails.
+pub fn read_loader(disk: &mut (impl Read + Seek)) -> io::Result<Vec<u8>> {
+    Ok([read(disk, &(0..SECTOR as u64))?, read(disk, &(CORE_AT..MARKER_AT))?].concat())
+}
+
 /// Writes GRUB's core image. The boot code must follow after a flush: it starts the core image without a check.
 ///
 /// # Errors

@@ -51,7 +51,7 @@ pub const ESP: Partition = Partition { name: "slipway-esp", kind: ESP_TYPE, byte
 /// Root file systems. An update writes the one that is not in use.
 pub const SLOT_A: Partition = Partition { name: "slipway-a", kind: SLOT_TYPE, bytes: 1024 * MIB };
 pub const SLOT_B: Partition = Partition { name: "slipway-b", kind: SLOT_TYPE, bytes: 1024 * MIB };
-/// Reserved for the state of updates.
+/// The kernel's superblocks and bitmaps for a mirror.
 pub const META: Partition = Partition { name: "slipway-meta", kind: LINUX_DATA, bytes: 16 * MIB };
 /// Configs, keys and identities.
 pub const STATE: Partition = Partition { name: "slipway-state", kind: LINUX_DATA, bytes: 64 * MIB };

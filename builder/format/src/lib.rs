@@ -17,6 +17,8 @@ pub mod cpio;
 pub mod digest;
 #[cfg(feature = "gpt")]
 pub mod disk;
+#[cfg(feature = "gpt")]
+pub mod disk_record;
 pub mod erofs;
 #[cfg(feature = "gpt")]
 pub mod esp;

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use sha2::{Digest as _, Sha256};
+
 /// The headers are at the beginning.
 pub const HEAD: u64 = 4096;
 /// In `.osrel`: the system ignores settings of its machine's config that it does not know. Those of 35c7354 refuse them.
@@ -36,6 +38,22 @@ pub fn section(head: &[u8], name: &str) -> Option<Range<u64>> {
     let length = number(section, 8)?.min(number(section, 16)?);
     let start = u64::from(number(section, 20)?);
     Some(start..start.checked_add(length.into())?)
+}
+
+/// The value of PCR 11 after systemd-stub has started this file. The order is that of the specification.
+#[must_use]
+pub fn pcr_11(image: &[u8]) -> [u8; 32] {
+    let extend = |pcr: [u8; 32], bytes: &[u8]| -> [u8; 32] {
+        Sha256::new().chain_update(pcr).chain_update(Sha256::digest(bytes)).finalize().into()
+    };
+    let contents = |name| {
+        let place = section(image, name).filter(|place| !place.is_empty())?;
+        Some((name, image.get(usize::try_from(place.start).ok()?..usize::try_from(place.end).ok()?)?))
+    };
+    let measured = ".linux .osrel .cmdline .initrd .ucode .splash .dtb .uname .sbat .pcrpkey"
+        .split(' ')
+        .filter_map(contents);
+    measured.fold([0; 32], |pcr, (name, bytes)| extend(extend(pcr, format!("{name}\0").as_bytes()), bytes))
 }
 
 /// Whether the file has a signature for Secure Boot.

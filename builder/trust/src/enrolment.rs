@@ -84,6 +84,14 @@ impl fmt::Debug for KeyPair {
 }
 
 impl KeyPair {
+    /// The same pair for the same secret, which must be random.
+    #[must_use]
+    pub fn derive(secret: &[u8]) -> Self {
+        let mut bytes = [0; 32];
+        bytes.copy_from_slice(digest(&SHA256, secret).as_ref());
+        Self(bytes.into())
+    }
+
     #[must_use]
     pub fn generate() -> Self {
         Self(crypto_box::SecretKey::generate(&mut OsRng))

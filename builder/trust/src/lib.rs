@@ -1,5 +1,6 @@
-//! Signed configs, their encryption for enrolment, and X.509 certificates. No module reads files or clocks.
+//! Signed configs, their encryption for enrolment, the secrets of disks, and X.509 certificates. No module reads files or clocks.
 
+pub mod disk_secret;
 pub mod enrolment;
 pub mod envelope;
 pub mod pki;

@@ -15,6 +15,8 @@ pub enum DisksRequest {
     List,
     /// Clears an unused disk.
     Wipe(Identity),
+    /// From the config agent: copies its early config into the disks' record.
+    StoreConfig,
     /// Makes the next boot remove STATE, and DATA unless it is kept.
     Reset { keep_data: bool, power_off: bool },
 }

@@ -94,3 +94,7 @@ pub const INSPECT_SOCKET: &str = "/run/slipway/inspect/socket";
 pub const DEBUG_SOCKET: &str = "/run/slipway/debug/socket";
 /// Describes the last debug container of this boot.
 pub const DEBUG_USED: &str = "/run/slipway/debug/used";
+/// What a machine with encrypted or mirrored disks needs of its stored config before it can read STATE.
+pub const EARLY_CONFIG: &str = "/state/config/early.toml";
+/// Exists if the machine's disks are encrypted.
+pub const DISK_SECRET: &str = "/run/slipway/storage/secret";

@@ -2,6 +2,7 @@
 
 pub mod admission;
 mod disk;
+pub mod disk_encryption;
 pub mod encryption;
 pub mod etcd_quota;
 mod families;

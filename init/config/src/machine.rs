@@ -63,6 +63,12 @@ pub struct MachineConfig {
     /// The blank disk that the machine partitions on its first boot. Default: the only one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSelector>,
+    /// The disk that mirrors `disk`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mirror: Option<DiskSelector>,
+    /// The public half of the recovery key for encrypted disks.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub disk_recovery: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub volumes: Volumes,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,6 +89,9 @@ pub struct MachineConfig {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct PlainConfig {
+    pub disk: Option<DiskSelector>,
+    pub mirror: Option<DiskSelector>,
+    pub disk_recovery: Option<String>,
     #[serde(default)]
     pub volumes: Volumes,
     #[serde(default)]
@@ -385,8 +394,9 @@ impl MachineConfig {
     }
 
     pub fn plain(&self) -> PlainConfig {
-        let Self { volumes, install, header, network, system, cluster, .. } = self.clone();
-        PlainConfig { volumes, install, header, network, system, cluster }
+        let Self { disk, mirror, disk_recovery, volumes, install, header, network, system, cluster, .. } =
+            self.clone();
+        PlainConfig { disk, mirror, disk_recovery, volumes, install, header, network, system, cluster }
     }
 }
 

@@ -54,7 +54,7 @@ const SETTINGS: &[(Needs, &str, &str)] = &[
     (Schema(3), "network", "link routes extra"),
     (Schema(3), "cluster.machines", "extra"),
     (OnNodes(4), "cluster.kubernetes", "vxlan-port"),
-    (Schema(5), "", "volumes"),
+    (Schema(5), "", "volumes mirror disk-recovery"),
     (Schema(5), "header", "pool"),
     (Schema(5), "cluster", "workers pools"),
     (OnNodes(5), "system", "platform"),

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use jiff::civil::Date;
 use serde::{Deserialize, Serialize};
 
+use crate::disk_encryption::DiskEncryption;
 use crate::is_default;
 use crate::name::is_domain;
 use crate::platform::Platform;
@@ -52,6 +53,10 @@ pub struct System {
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = true))]
     pub kexec: bool,
+    /// [Encrypts the machines' disks](encryption.md). They unlock by `tpm`, by `tang` servers, or by `slipway unlock`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<BTreeMap<String, schemars::Schema>>", example = BTreeMap::from([("tpm", true)])))]
+    pub disk_encryption: Option<DiskEncryption>,
     /// The last day, in UTC, on which administrators may run [`slipway debug`](troubleshooting.md#a-shell-on-a-machine).
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>", example = &"2027-01-31"))]

@@ -23,6 +23,16 @@ pub enum VolumeName {
 
 impl VolumeName {
     pub const ALL: [Self; 3] = [Self::Etcd, Self::Containerd, Self::Local];
+
+    /// Of its partition and file system.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Etcd => "slipway-etcd",
+            Self::Containerd => "slipway-images",
+            Self::Local => "slipway-local",
+        }
+    }
 }
 
 impl Volumes {

@@ -40,8 +40,9 @@ impl Rehearsal<'_> {
     pub fn run<T>(self, context: &Context, work: impl FnOnce(&Path, &Site) -> Result<T>) -> Result<T> {
         let mut plan = directory::read_plan(self.cluster, &context.catalog()?)?;
         passwords::replace(&mut plan, "rehearsal");
-        // The lab's machines have one disk.
-        plan.machines.iter_mut().for_each(|machine| machine.volumes = Default::default());
+        // The lab's machines have one disk, and neither a TPM nor the site's Tang servers.
+        plan.machines.iter_mut().for_each(|machine| (machine.volumes, machine.mirror) = Default::default());
+        plan.system.disk_encryption = None;
         let description = text::read(&self.cluster.join(directory::PLAN))?;
         let copy = tempfile::tempdir().context("creating a directory for the lab's cluster")?;
         create::create(&plan, &description, copy.path(), self.key, Timestamp::now())?;

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::confirm::confirm;
 use super::show::bytes;
 use super::target_args::OneArgs;
-use super::{print, runtime};
+use super::{disk_keys, print, runtime};
 use crate::Context;
 
 #[derive(Debug, clap::Args)]
@@ -23,6 +23,8 @@ pub struct Args {
 enum DiskVerb {
     /// Clear a disk that the system does not use: no partition table, file system or RAID is found on it afterwards.
     Wipe(WipeArgs),
+    /// Write the keys with which cryptsetup opens a machine's disk on this computer.
+    Keys(disk_keys::Args),
 }
 
 #[derive(Debug, clap::Args)]
@@ -37,7 +39,10 @@ struct WipeArgs {
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    let DiskVerb::Wipe(args) = &args.verb;
+    let args = match &args.verb {
+        DiskVerb::Wipe(args) => args,
+        DiskVerb::Keys(args) => return disk_keys::run(args, context),
+    };
     let selected = args.target.target();
     let target = selected.load()?;
     let machine = target.machines.first().context("no machine is selected")?;

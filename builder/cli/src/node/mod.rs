@@ -11,6 +11,7 @@ pub(crate) mod confirm;
 mod dashboard;
 mod debug;
 mod disk;
+mod disk_keys;
 mod disks;
 mod dmesg;
 mod etcd;
@@ -39,6 +40,7 @@ mod style;
 mod support;
 mod table;
 mod target_args;
+mod unlock;
 mod upgrade;
 mod upgrade_all;
 mod upgrade_build;
@@ -96,8 +98,10 @@ pub enum Verb {
     Mounts(mounts::Args),
     /// List disks with their contents and partitions.
     Disks(disks::Args),
-    /// Clear disks.
+    /// Clear a disk, or get the keys of an encrypted one.
     Disk(disk::Args),
+    /// Unlock the encrypted disks of machines with the cluster's recovery key.
+    Unlock(unlock::Args),
     /// Show links, addresses, routes, resolvers and the DHCP lease.
     Network(network::Args),
     /// List certificates and the days until they expire.
@@ -151,6 +155,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<()> {
         Verb::Mounts(args) => mounts::run(&args, context),
         Verb::Disks(args) => disks::run(&args, context),
         Verb::Disk(args) => disk::run(&args, context),
+        Verb::Unlock(args) => unlock::run(&args, context),
         Verb::Network(args) => network::run(&args, context),
         Verb::Certs(args) => certs::run(&args, context),
         Verb::BootTimes(args) => boot_times::run(&args, context),

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use fleet::cluster::directory::read_plan;
 use fleet::kubernetes::Kubernetes;
-use fleet::node::{Machine, Site, Target};
+use fleet::node::{Machine, Site, Target, locked};
 use fleet::rollout::Fleet;
 use lab::LabName;
 
@@ -155,9 +156,18 @@ impl TargetArgs {
 
     /// The whole cluster, for changes of its machines.
     pub(super) fn fleet(&self, context: &Context) -> Result<Fleet> {
+        let (catalog, directory) = (context.catalog()?, self.directory()?);
+        // Some operators have only credentials.
+        let is_routine = read_plan(&directory, &catalog).is_ok_and(|plan| locked::is_routine(&plan));
+        let key = || {
+            locked::recovery_key(&directory)
+                .inspect_err(|error| tracing::warn!("rebooted machines stay locked: {error:#}"))
+                .ok()
+        };
         Ok(Fleet {
+            recovery_key: is_routine.then(key).flatten().map(Into::into),
             target: self.load_all()?,
-            roles: context.catalog()?.roles,
+            roles: catalog.roles,
             api: self.find_kubernetes()?,
             moving: None,
             operator: operator()?,

@@ -18,6 +18,7 @@ use super::behind::behind;
 use super::pools::by_machine;
 use crate::cluster::directory;
 use crate::kubernetes::Kubernetes;
+use crate::node::locked;
 use crate::node::site::OutsideLab;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
 use crate::rollout::configure::{RolledBack, configure, has_already};
@@ -39,6 +40,10 @@ impl Cluster<'_> {
             self.config_of(&machine.name).is_some_and(|it| self.plan.has(&it.header.machine))
         });
         Ok(Fleet {
+            recovery_key: locked::is_routine(&self.plan)
+                .then(|| self.secrets.disk_recovery())
+                .flatten()
+                .map(Into::into),
             target,
             roles: self.around.catalog.roles.clone(),
             api: Kubernetes::find(&self.directory, self.around.site)?,

@@ -26,12 +26,13 @@ const NAMES: [(&str, &str); 14] = [
     ("role.etcd.snapshot-store", "etcd.snapshot-store"),
 ];
 /// Sections with values that may be shown. Others have keys, or credentials in URLs.
-const PUBLIC: [&str; 11] = [
+const PUBLIC: [&str; 12] = [
     "network",
     "system",
     "programs",
     "cluster",
     "disk",
+    "mirror",
     "install",
     "wipe",
     "volumes",

@@ -58,6 +58,12 @@ pub fn configs(
         workers: Ipv4Net::aggregate(&of_pools.chain(&plan.network.workers).copied().collect()),
         pools: plan.pools.iter().map(PlannedPool::for_machines).collect(),
     };
+    let recovery = plan
+        .system
+        .disk_encryption
+        .as_ref()
+        .and(secrets.disk_recovery())
+        .map(|key| String::from(key.public()));
     let manifests = manifests::pack(&plan.manifests)?;
     let config = |machine: &PlannedMachine| -> Result<MachineConfig, IssueError> {
         let is_client = machine.is_node() || machine.parts.contains(&Part::Etcd);
@@ -83,6 +89,8 @@ pub fn configs(
             api: node_api.server(&plan.network.member(machine), plan.lifetimes.authority_days, now)?,
             parts: part_configs(machine, plan, manifests.as_ref(), secrets, serial)?,
             disk: machine.disk.clone(),
+            mirror: machine.mirror.clone(),
+            disk_recovery: recovery.clone(),
             log: plan.log.clone(),
             proxy: plan.proxy.clone().filter(|_| is_client),
             certificates: plan.certificates.clone().filter(|_| machine.is_node()),

@@ -14,6 +14,7 @@ use machine_config::name::BadName;
 use machine_config::pem::{self, PrivateKey, PublicKey, Secret};
 use machine_config::{ClusterId, MachineName};
 use serde::{Deserialize, Serialize};
+use trust::enrolment::KeyPair;
 use trust::pki::{self, PkiError, Validity};
 
 use super::ca::{Ca, Step};
@@ -25,6 +26,9 @@ pub struct Secrets {
     pub cluster_id: ClusterId,
     /// Encrypts Kubernetes Secrets in etcd.
     pub encryption_key: EncryptionKeys,
+    /// Opens the encrypted disks of all machines. No machine has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_recovery_key: Option<Secret>,
     /// Signs service account tokens.
     pub service_account_key: PrivateKey,
     /// During a change, the old key and then the new one.
@@ -79,6 +83,7 @@ impl Secrets {
             encryption_key: EncryptionKeys::new(new_encryption_key()?),
             service_account_key: private.try_into()?,
             service_account_public_key: public.try_into()?,
+            disk_recovery_key: None,
             next_service_account_key: None,
             old_service_account_key_until: None,
             pods_need_old_cas_until: None,
@@ -156,8 +161,15 @@ impl Secrets {
         Ok(())
     }
 
-    /// Adds tokens for new nodes, and drops those of removed ones.
+    pub fn disk_recovery(&self) -> Option<KeyPair> {
+        self.disk_recovery_key.as_ref().map(|key| KeyPair::derive(key.expose().as_bytes()))
+    }
+
+    /// Adds what new nodes and settings need, and drops the tokens of removed nodes.
     pub fn complete(&mut self, plan: &Plan) -> Result<(), getrandom::Error> {
+        if plan.system.disk_encryption.is_some() && self.disk_recovery_key.is_none() {
+            self.disk_recovery_key = Some(new_encryption_key()?);
+        }
         let mut old = std::mem::take(&mut self.node_tokens);
         for machine in plan.recipients().filter(|machine| machine.is_node()) {
             let token = match old.remove(&machine.name) {

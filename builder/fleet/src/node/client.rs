@@ -25,6 +25,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::clocks::explain;
+use super::locked::{self, Waiting};
 use super::target::{Machine, Target};
 
 /// Added to the server's own time limit for the network.
@@ -90,11 +91,15 @@ impl Connection {
             let stream = TcpStream::connect(machine.address.clone()?).await.context("connecting")?;
             stream.set_nodelay(true).context("connecting")?;
             let name = ServerName::try_from(machine.name.clone()).context("checking the machine's name")?;
-            let stream = TlsConnector::from(std::sync::Arc::clone(&target.tls))
-                .connect(name, stream)
-                .await
-                .context("handshake")?;
-            let (sender, connection) = handshake(TokioIo::new(stream)).await.context("handshake")?;
+            let stream = TlsConnector::from(std::sync::Arc::clone(&target.tls)).connect(name, stream).await;
+            let cause = stream.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref());
+            if matches!(cause, Some(rustls::Error::InvalidMessage(_)))
+                && let Ok((_, greeting)) = locked::connect(machine).await
+            {
+                bail!(Waiting(greeting));
+            }
+            let (sender, connection) =
+                handshake(TokioIo::new(stream.context("handshake")?)).await.context("handshake")?;
             // An error shows in the next request.
             tokio::spawn(connection);
             Ok(Self { sender, machine: machine.name.clone() })

@@ -3,6 +3,7 @@
 pub mod client;
 mod clocks;
 pub mod fan_out;
+pub mod locked;
 pub mod pools;
 pub mod running_keys;
 pub mod site;

@@ -130,6 +130,7 @@ fn fleet() -> Fleet {
     let address = "127.0.0.1:1".parse().unwrap();
     let machine = |n: u8| Machine { name: n.to_string(), role: "single".to_owned(), address: Ok(address) };
     Fleet {
+        recovery_key: None,
         target: Target::simulated((0..3).map(machine).collect()),
         roles: images::profile::role::shipped().unwrap(),
         api: None,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, slice};
 
@@ -15,6 +16,7 @@ use progress::{Amount, Outcome, Progress};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
+use trust::enrolment::KeyPair;
 
 use super::engine::{self, Failure, Report, World};
 use super::lock::{self, Lock};
@@ -23,6 +25,7 @@ use super::plan::{self, Goal, Plan};
 use super::{drain, observe};
 use crate::kubernetes::Kubernetes;
 use crate::node::client::Refused;
+use crate::node::locked::{Answer, Waiting};
 use crate::node::{self, ApiRequest, CONNECT_TIMEOUT, Connection, Target};
 use crate::recovery::snapshot;
 
@@ -42,6 +45,8 @@ const WITHOUT_API: &str = "machines change without a lock against other operator
 
 #[derive(Debug, Clone)]
 pub struct Fleet {
+    /// For machines that only an operator can unlock after their reboot.
+    pub recovery_key: Option<Arc<KeyPair>>,
     pub target: Target,
     pub roles: Roles,
     /// Has the lock for all changes, and moves pods. None if it does not answer.
@@ -91,10 +96,19 @@ impl Fleet {
         look: impl AsyncFn() -> ControlFlow<Result<T>, String>,
     ) -> Result<T> {
         let task = self.progress.task("reboot", &machine.name, Amount::Unknown);
-        let started = Instant::now();
+        let (mut started, mut before) = (Instant::now(), String::new());
         loop {
             let stage = match look().await {
-                ControlFlow::Continue(stage) => stage,
+                ControlFlow::Continue(stage) => match self.unlock(machine).await {
+                    None => stage,
+                    Some((state, is_stuck)) => {
+                        // Encrypting a large disk takes hours.
+                        if !is_stuck && state != before {
+                            (started, before) = (Instant::now(), state.clone());
+                        }
+                        state
+                    }
+                },
                 ControlFlow::Break(outcome) => {
                     if outcome.is_ok() {
                         task.finish(Outcome::Done(String::new()));
@@ -107,6 +121,17 @@ impl Fleet {
             ensure!(!is_late, "after {BOOT_MINUTES} minutes, the machine is still {stage}");
             sleep(BOOT_POLL).await;
         }
+    }
+
+    /// Returns the state of a machine that cannot read its disk yet, and whether it needs help.
+    async fn unlock(&self, machine: &node::Machine) -> Option<(String, bool)> {
+        let waiting: Waiting =
+            Connection::open(&self.target, machine, BOOT_POLL).await.err()?.downcast().ok()?;
+        let (Some(challenge), Some(key)) = (&waiting.0.challenge, &self.recovery_key) else {
+            return Some((waiting.to_string(), waiting.0.is_stuck));
+        };
+        let sent = async { Answer::new(&self.target, &machine.name, challenge, key)?.send(machine).await };
+        sent.await.err().map(|error| (format!("locked: {error:#}"), true))
     }
 
     /// Drops the Kubernetes API if it does not answer: machines can also change to repair it.

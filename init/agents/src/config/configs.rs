@@ -19,7 +19,7 @@ use super::live::needs_reboot;
 use super::network_trial::NetworkTrial;
 use super::trial::{self, Step, Trial};
 use super::verdict::Baseline;
-use super::{ConfigAgentError, observe, record};
+use super::{ConfigAgentError, early, observe, record};
 use crate::network::record::Record;
 use crate::restart::{Changed, restart};
 use crate::{health, machine};
@@ -261,5 +261,6 @@ fn restart_all(services: &[&str]) -> Result<(), ConfigAgentError> {
 
 fn store(accepted: &Accepted) -> Result<(), ConfigAgentError> {
     files::replace(Path::new(paths::ACCEPTED), &accepted.envelope, 0o600)?;
-    observe::bind(Path::new(paths::BINDING), &Binding::of(&accepted.config.header))
+    observe::bind(Path::new(paths::BINDING), &Binding::of(&accepted.config.header))?;
+    Ok(early::store(&accepted.config)?)
 }

@@ -13,6 +13,12 @@ pub(super) fn needs_reboot(running: &MachineConfig, next: &MachineConfig) -> Opt
     if running.header.mac != next.header.mac {
         return Some("it changes to another NIC");
     }
+    if running.system.disk_encryption.is_none() && next.system.disk_encryption.is_some() {
+        return Some("it encrypts its disks while it boots");
+    }
+    if next.mirror.is_some() && (&running.disk, &running.mirror) != (&next.disk, &next.mirror) {
+        return Some("a disk joins the mirror at boot");
+    }
     let kube_proxy = |config: &MachineConfig| config.cluster.kubernetes.kube_proxy;
     let is_node = running.parts.control_plane.is_some() || running.parts.worker.is_some();
     // A stopped kube-proxy leaves its rules behind.

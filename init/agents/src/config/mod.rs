@@ -4,6 +4,7 @@
 
 mod choice;
 mod configs;
+pub(crate) mod early;
 mod errors;
 mod iso9660;
 mod live;
@@ -28,9 +29,10 @@ use trust::envelope::{BadPublicKey, PublicKey, signer, verify};
 
 use crate::restart::RestartError;
 use crate::storage;
+use crate::storage::record::Record;
 use node_common::files::FileError;
 use node_common::image::{Image, ImageError};
-use node_common::paths;
+use node_common::{disks, paths};
 
 pub use task::run;
 
@@ -85,15 +87,30 @@ pub(crate) fn new_config() -> Option<MachineConfig> {
 /// Returns the machine that an unmounted STATE partition belongs to, and whether it is this one: the machine of the config
 /// `new`, or else any whose config this machine accepts.
 pub(crate) fn owner(partition: &Path, new: Option<&MachineConfig>) -> Option<(Binding, bool)> {
-    if storage::is_reset(partition) {
+    let sysfs = std::fs::canonicalize(Path::new("/sys/class/block").join(partition.file_name()?)).ok()?;
+    let disk = disks::node(disks::disk_of(&sysfs)?);
+    if storage::is_reset(&disk) {
         return None;
     }
-    let (stored, binding) = observe::in_state(partition)?;
+    let (binding, is_acceptable) = match Record::load(&disk).ok().flatten().filter(|record| record.is_in_use)
+    {
+        // STATE may be encrypted, or not rebuilt yet.
+        Some(record) => {
+            let header = record.config()?.header;
+            let has_nic =
+                header.mac.as_ref().is_none_or(|mac| macs(Path::new("/sys/class/net")).contains(mac));
+            (Binding::of(&header), has_nic && Image::load(Path::new(paths::IMAGE)).ok()?.role == header.role)
+        }
+        None => {
+            let (stored, binding) = observe::in_state(partition)?;
+            (binding.clone(), accepted(vec![stored], Some(binding)).is_some())
+        }
+    };
     let is_own = match new {
         Some(MachineConfig { header, .. }) => {
             (&header.cluster_id, &header.machine) == (&binding.cluster_id, &binding.machine)
         }
-        None => accepted(vec![stored], Some(binding.clone())).is_some(),
+        None => is_acceptable,
     };
     Some((binding, is_own))
 }
@@ -104,6 +121,12 @@ pub(crate) fn exists() -> bool {
         || observe::partitions(Path::new("/sys/class/block"), STATE.name)
             .iter()
             .any(|partition| owner(partition, None).is_some_and(|(_, is_own)| is_own))
+}
+
+pub(crate) fn is_on_a_disk() -> bool {
+    observe::on_disks(Path::new("/sys/class/block"), Path::new("/dev"))
+        .iter()
+        .any(|found| found.bytes.is_ok())
 }
 
 /// Checks a config from the network, before STATE exists.

@@ -14,7 +14,7 @@ use super::choice::{Accepted, Candidate, Choice, Source, choose, problem};
 use super::configs::Configs;
 use super::live::{needs_reboot, on_trial};
 use super::offer::{self, Offer};
-use super::{member, observe, record, trial};
+use super::{early, member, observe, record, trial};
 use crate::storage::own_disk;
 use node_api::reply::TrialPhase;
 use node_common::image::Image;
@@ -91,6 +91,7 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
         }
         thread::sleep(FIRST_POLL);
     };
+    early::encrypt_first(&accepted.config, notifier)?;
     let mut configs = Configs::of_this_boot(&accepted)?;
     let Header { machine, pool, cluster, serial, expires, .. } = &configs.stored.header;
     let place =

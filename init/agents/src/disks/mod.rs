@@ -1,6 +1,7 @@
 //! The disks agent: answers the node API's requests about disks, watches their health, and trims file systems.
 
 mod health;
+mod layers;
 mod server;
 mod trim;
 
@@ -16,18 +17,30 @@ use node_common::notify::Notifier;
 use crate::socket;
 
 const PAUSE: Duration = Duration::from_secs(600);
+const LAYERS_POLL: Duration = Duration::from_secs(2);
 
 /// Runs until an error.
 pub fn run() -> Result<(), FileError> {
     let mut notifier = Notifier::from_environment();
     let listener = socket::listen(Path::new(SOCKET), Group::Control)?;
     notifier.ready();
-    thread::spawn(move || server::serve(&listener));
+    let watcher = thread::current();
+    thread::spawn(move || server::serve(&listener, &watcher));
     // PID 1 drops problems from before the service was ready.
     thread::sleep(Duration::from_secs(1));
-    if let Some(problem) = server::cannot_install() {
-        notifier.problem(&problem);
+    thread::spawn(maintain);
+    let (of_install, mut layers) = (server::cannot_install(), layers::Watcher::default());
+    loop {
+        let of_layers = layers.problems(&mut notifier).unwrap_or_else(|error| Some(vec![error.to_string()]));
+        match Vec::from_iter(of_layers.iter().flatten().chain(&of_install).cloned()).join("; ").as_str() {
+            "" => notifier.solved("the disks are in order"),
+            problems => notifier.problem(problems),
+        }
+        thread::park_timeout(if of_layers.is_some() { LAYERS_POLL } else { PAUSE });
     }
+}
+
+fn maintain() {
     let mut readings = health::Readings::new();
     loop {
         for error in [health::publish(&mut readings), trim::if_due()].into_iter().filter_map(Result::err) {

@@ -3,7 +3,7 @@
 use std::io::{self, BufReader};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::thread;
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use image_format::disk::{DISK_BYTES, ESP};
@@ -21,11 +21,11 @@ use crate::{machine, socket};
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
 /// One client at a time: the list of disks waits while a disk is being cleared.
-pub(super) fn serve(listener: &UnixListener) {
+pub(super) fn serve(listener: &UnixListener, watcher: &Thread) {
     loop {
         match listener.accept() {
             // An error means that the client has left.
-            Ok((client, _)) => drop(answer(&client)),
+            Ok((client, _)) => drop(answer(&client, watcher)),
             Err(error) => {
                 tracing::warn!(%error, "accepting a client");
                 thread::sleep(ERROR_PAUSE);
@@ -34,11 +34,15 @@ pub(super) fn serve(listener: &UnixListener) {
     }
 }
 
-fn answer(client: &UnixStream) -> io::Result<()> {
+fn answer(client: &UnixStream, watcher: &Thread) -> io::Result<()> {
     client.set_read_timeout(Some(STALLED_WITHIN))?;
     client.set_write_timeout(Some(STALLED_WITHIN))?;
     match socket::receive(&mut BufReader::new(client))? {
         DisksRequest::List => reply(client, &Ok(list())),
+        DisksRequest::StoreConfig => {
+            watcher.unpark();
+            reply(client, &super::layers::store_config().map_err(|error| error.to_string()))
+        }
         DisksRequest::Wipe(identity) => reply(client, &wipe_disk(&identity)),
         DisksRequest::Reset { keep_data, power_off } => {
             let ordered = reset::order(Reset { keep_data, power_off });

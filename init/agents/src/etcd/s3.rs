@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use machine_config::proxy::Proxy;
 use machine_config::snapshot_store::SnapshotStore;
 use md5::{Digest as _, Md5};
+use node_common::text::hex;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use ureq::Agent;
@@ -122,10 +123,6 @@ fn authorization(store: &SnapshotStore, path: &str, time: &str) -> String {
 
 fn sign(key: &[u8], text: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The code and message of an error document.

@@ -14,12 +14,13 @@ use image_format::esp;
 
 use crate::efi::{self, GLOBAL};
 
-/// The entry's name in the firmware's menu. A machine has one such entry, also after another installation.
-const TITLE: &str = "Slipway";
+/// The entry's name in the firmware's menu. A machine has one entry of each name, also after another installation.
+pub(super) const TITLE: &str = "Slipway";
 
-/// A partition as in its disk's table.
+/// A partition as in its disk's table, and the name of its entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Partition {
+    title: String,
     number: u32,
     first_sector: u64,
     sectors: u64,
@@ -34,17 +35,23 @@ struct Change {
 }
 
 /// Lets the firmware start the boot loader on `disk` first. A BIOS has no such setting.
-pub(super) fn add(disk: &mut (impl Read + Seek)) -> io::Result<()> {
-    efi::with_variables(|directory| write(directory, &esp_of(disk)?)).map(drop)
+pub(super) fn add(disk: &mut (impl Read + Seek), title: &str) -> io::Result<()> {
+    efi::with_variables(|directory| write(directory, &esp_of(disk, title)?)).map(drop)
 }
 
-fn esp_of(disk: &mut (impl Read + Seek)) -> io::Result<Partition> {
+fn esp_of(disk: &mut (impl Read + Seek), title: &str) -> io::Result<Partition> {
     let table = GPT::find_from(disk).map_err(io::Error::other)?;
     let found = table.iter().find(|(_, entry)| entry.partition_name.as_str() == ESP.name);
     let (number, entry) =
         found.ok_or_else(|| io::Error::other(format!("the disk has no partition {}", ESP.name)))?;
     let sectors = entry.size().map_err(io::Error::other)?;
-    Ok(Partition { number, first_sector: entry.starting_lba, sectors, guid: entry.unique_partition_guid })
+    Ok(Partition {
+        title: title.to_owned(),
+        number,
+        first_sector: entry.starting_lba,
+        sectors,
+        guid: entry.unique_partition_guid,
+    })
 }
 
 fn write(directory: &Path, partition: &Partition) -> io::Result<()> {
@@ -63,7 +70,7 @@ fn write(directory: &Path, partition: &Partition) -> io::Result<()> {
 
 /// Keeps all other entries, and their order.
 fn plan(entries: &BTreeMap<u16, Vec<u8>>, order: &[u16], option: Vec<u8>) -> io::Result<Change> {
-    let own = entries.iter().find(|(_, option)| has_title(option));
+    let own = entries.iter().find(|(_, other)| title(other).eq(title(&option)));
     let free = || (0..=u16::MAX).find(|number| !entries.contains_key(number));
     let number = own.map(|(number, _)| *number).or_else(free);
     let number = number.ok_or_else(|| io::Error::other("all numbers of boot entries are in use"))?;
@@ -79,7 +86,7 @@ fn plan(entries: &BTreeMap<u16, Vec<u8>>, order: &[u16], option: Vec<u8>) -> io:
 fn load_option(partition: &Partition) -> Vec<u8> {
     const ACTIVE: u32 = 1;
     const MEDIA: u8 = 4;
-    let Partition { number, first_sector, sectors, guid } = partition;
+    let Partition { title, number, first_sector, sectors, guid } = partition;
     let mut drive = Vec::new();
     drive.extend(number.to_le_bytes());
     drive.extend(first_sector.to_le_bytes());
@@ -91,7 +98,7 @@ fn load_option(partition: &Partition) -> Vec<u8> {
     let path = [node(MEDIA, 1, &drive), node(MEDIA, 4, &file), node(0x7f, 0xff, &[])].concat();
     let mut option = ACTIVE.to_le_bytes().to_vec();
     option.extend(u16::try_from(path.len()).unwrap_or(u16::MAX).to_le_bytes());
-    option.extend(utf16(TITLE));
+    option.extend(utf16(title));
     option.extend(path);
     option
 }
@@ -106,8 +113,8 @@ fn utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().chain([0]).flat_map(u16::to_le_bytes).collect()
 }
 
-fn has_title(option: &[u8]) -> bool {
-    option.get(6..).is_some_and(|rest| rest.starts_with(&utf16(TITLE)))
+fn title(option: &[u8]) -> impl Iterator<Item = &[u8]> {
+    option.chunks(2).skip(3).take_while(|unit| *unit != [0, 0])
 }
 
 /// The values of all `Boot####` variables by number.
@@ -146,7 +153,13 @@ mod tests {
     use super::*;
 
     fn installed(guid: u8) -> Partition {
-        Partition { number: 1, first_sector: 2048, sectors: 1 << 20, guid: [guid; 16] }
+        Partition {
+            title: TITLE.to_owned(),
+            number: 1,
+            first_sector: 2048,
+            sectors: 1 << 20,
+            guid: [guid; 16],
+        }
     }
 
     /// A firmware with a NIC and a disk.
@@ -201,10 +214,16 @@ mod tests {
         disk.set_len(DISK_BYTES).unwrap();
         let partitions: [[u8; 16]; PARTITIONS.len()] = std::array::from_fn(|at| [at as u8 + 7; 16]);
         disk::write_table(&mut disk, 4096, &Guids { disk: [1; 16], partitions }).unwrap();
-        let found = esp_of(&mut disk).unwrap();
+        let found = esp_of(&mut disk, TITLE).unwrap();
         assert_eq!(
             found,
-            Partition { number: 1, first_sector: 256, sectors: ESP.bytes / 4096, guid: [7; 16] }
+            Partition {
+                title: TITLE.to_owned(),
+                number: 1,
+                first_sector: 256,
+                sectors: ESP.bytes / 4096,
+                guid: [7; 16]
+            }
         );
 
         let option = load_option(&found);

@@ -24,9 +24,11 @@ use node_sys::uncached::Uncached;
 use node_sys::{block, host};
 
 use crate::machine::{self, MachineError};
-use crate::storage::content;
-use write::{BootFiles, write_boot_files};
-pub(crate) use write::{check_slot, write_slot};
+use crate::storage::encryption::tpm;
+use crate::storage::system_disks::SystemDisks;
+use crate::storage::{StorageError, content, observe};
+use crate::update::replica;
+pub(crate) use write::{BootFiles, check_slot, write_boot_files, write_slot};
 
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
@@ -36,6 +38,8 @@ pub enum InstallError {
     NoPartition { disk: PathBuf, name: &'static str },
     #[error("{0}")]
     Machine(#[from] MachineError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
     #[error(transparent)]
     Image(#[from] ImageError),
     #[error(transparent)]
@@ -73,8 +77,19 @@ fn task(bootable: Option<bool>, has_medium: bool, install: bool) -> Task {
 
 /// Installs the system if the config asks for it. Returns when it is installed.
 pub fn run() -> Result<(), InstallError> {
-    let state = disks::below(Path::new("/state")).map_err(step("finding the disk of /state"))?;
-    let Some(disk) = state.as_deref().and_then(disks::disk_of) else { return Ok(()) };
+    let first = observe::booted_disk()?.or(SystemDisks::load()?.paths().next().map(Path::to_owned));
+    first.map_or(Ok(()), |disk| on_disk(&observe::sysfs(&disk)))?;
+    replica::complete(|disk, member| {
+        Notifier::from_environment().status(&format!("copying the system to {}", disk.display()));
+        let title = format!("{} mirror {member}", boot_entry::TITLE);
+        if let Err(error) = File::open(disk).and_then(|mut disk| boot_entry::add(&mut disk, &title)) {
+            tracing::warn!(%error, ?disk, "adding a boot entry");
+        }
+    });
+    Ok(())
+}
+
+fn on_disk(disk: &Path) -> Result<(), InstallError> {
     let find = |name: &'static str| {
         disks::partition(disk, name).map_err(step(format!("listing {}", disk.display())))
     };
@@ -107,7 +122,11 @@ pub fn run() -> Result<(), InstallError> {
         Task::Install => {
             let partition = |name| find(name)?.ok_or(InstallError::NoPartition { disk: node.clone(), name });
             // First: a power cut must not leave an installation that the firmware does not start.
-            let added = File::open(&node).and_then(|mut disk| boot_entry::add(&mut disk));
+            let added = File::open(&node).and_then(|mut disk| boot_entry::add(&mut disk, boot_entry::TITLE));
+if tpm::is_in_use() {
+let image = fs::read(source.join(medium::KERNEL)).map_err(step("reading the kernel"))?;
+tpm::admit(&image).unwrap_or_else(|error| tracing::warn!(error, "the next boot may be locked"));
+}
             install_to(&node, &partition(SLOT_A.name)?, &partition(ESP.name)?, source, &mut notifier)?;
             match added {
                 Ok(()) => notifier.status(&format!(

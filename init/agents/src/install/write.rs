@@ -64,15 +64,15 @@ impl<R: Read> Read for Counted<'_, R> {
     }
 }
 
-pub(super) struct BootFiles<'a, K> {
-    pub(super) loader: &'a mut dyn Read,
-    pub(super) bios_loader: &'a [u8],
-    pub(super) kernel: &'a mut K,
-    pub(super) generation: u64,
+pub(crate) struct BootFiles<'a, K> {
+    pub(crate) loader: &'a mut dyn Read,
+    pub(crate) bios_loader: &'a [u8],
+    pub(crate) kernel: &'a mut K,
+    pub(crate) generation: u64,
 }
 
 /// Writes the boot loaders for UEFI and BIOS, and the kernel. The first sector of `esp` is the last one.
-pub(super) fn write_boot_files(
+pub(crate) fn write_boot_files(
     disk: &mut impl Disk,
     esp: &mut impl Disk,
     system: &mut BootFiles<'_, impl Read + Seek>,

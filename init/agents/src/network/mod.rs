@@ -16,6 +16,7 @@ pub(crate) mod search;
 mod task;
 
 pub use apply::LinkError;
+pub(crate) use task::run_early;
 pub use task::{NetworkAgentError, run};
 
 pub(crate) const NET_CLASS: &str = "/sys/class/net";

@@ -47,8 +47,22 @@ pub enum NetworkAgentError {
 
 /// Returns only errors.
 pub fn run() -> Result<(), NetworkAgentError> {
+    serve(machine::load_plain()?, Phase::Service)
+}
+
+/// The same inside the storage agent, which cannot read STATE yet.
+pub(crate) fn run_early(config: PlainConfig, used_nic: Option<String>) -> Result<(), NetworkAgentError> {
+    serve(config, Phase::Early { used_nic })
+}
+
+#[derive(PartialEq)]
+enum Phase {
+    Early { used_nic: Option<String> },
+    Service,
+}
+
+fn serve(config: PlainConfig, phase: Phase) -> Result<(), NetworkAgentError> {
     let start = |doing| move |source| NetworkAgentError::Start { doing, source };
-    let config = machine::load_plain()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -57,11 +71,12 @@ pub fn run() -> Result<(), NetworkAgentError> {
         let links = Links::open().map_err(start("opening a netlink socket"))?;
         let (networks, notifier) = (Networks::of(&config.network), Notifier::from_environment());
         let record = Record { complete: None, ..Record::read() };
-        Agent { config, networks, links, record, notifier }.serve().await
+        Agent { phase, config, networks, links, record, notifier }.serve().await
     })
 }
 
 struct Agent {
+    phase: Phase,
     config: PlainConfig,
     networks: Networks,
     links: Links,
@@ -102,7 +117,10 @@ impl Agent {
         Hints {
             configured: self.config.header.mac.as_deref().and_then(|mac| mac.parse().ok()),
             booted: boot_nic::parse(&read("/proc/cmdline")),
-            used: read(paths::USED_NIC).trim().parse().ok(),
+            used: match &self.phase {
+                Phase::Early { used_nic } => used_nic.as_ref().and_then(|mac| mac.parse().ok()),
+                Phase::Service => read(paths::USED_NIC).trim().parse().ok(),
+            },
             has_cards: !self.config.network.link.cards.is_empty(),
         }
     }
@@ -177,8 +195,11 @@ impl Agent {
     /// A member of a pool keeps its first address in the pool's subnets until the next boot.
     fn adopt(&mut self, given: Ipv4Addr) -> Result<Result<(), PlanError>, FileError> {
         let PlainConfig { header, network, cluster, .. } = &mut self.config;
-        if let Some(pool) =
-            cluster.pool_of(header.machine.as_str()).filter(|_| network.address.is_unspecified())
+        if let Some(pool) = cluster
+            .pools
+            .iter()
+            .find(|pool| header.pool.as_ref() == Some(&pool.name))
+            .filter(|_| network.address.is_unspecified())
         {
             if !pool.has_address(given) {
                 return Ok(Err(PlanError::OutsidePool(given)));
@@ -286,6 +307,9 @@ impl Agent {
             }
             sleep(RETRY_DELAY).await;
         };
+        if self.phase != Phase::Service {
+            return Ok(refused);
+        }
         // The next boot may be from a disk, where no boot loader names the NIC.
         if let Err(error) =
             files::replace(Path::new(paths::USED_NIC), format!("{}\n", nic.mac).as_bytes(), 0o600)

@@ -4,21 +4,22 @@ use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use node_common::paths;
 use node_sys::{block, mount};
 
 use super::volume::{self, Found, Step, Volume};
 use super::{StorageError, device, format, quotas};
 
 pub(super) fn mount(volume: &Volume, partition: &Path) -> Result<(), StorageError> {
-    let bytes = File::open(partition)
-        .and_then(|file| block::size(&file))
-        .map_err(device("reading the size of", partition))?;
     let found = Found {
         head: format::head(partition)?,
-        bytes,
+        bytes: format::size(partition)?,
         was_adding_quotas: Path::new(quotas::CHANGING).exists(),
     };
-    let occupied = || StorageError::Occupied { path: partition.to_owned(), label: volume.label };
+    let occupied = || match Path::new(paths::DISK_SECRET).exists() {
+        true => StorageError::Undecryptable(volume.label),
+        false => StorageError::Occupied { path: partition.to_owned(), label: volume.label },
+    };
     for step in volume::plan(volume, &found).ok_or_else(occupied)? {
         match (step, take(step, volume, partition)) {
             (Step::AddQuotas, Err(error)) => tracing::error!(%error, "volumes of pods cannot be limited"),
@@ -53,4 +54,8 @@ fn take(step: Step, volume: &Volume, partition: &Path) -> Result<(), StorageErro
             Ok(())
         }
     }
+}
+
+pub(super) fn unmount(volume: &Volume) -> Result<(), StorageError> {
+    mount::unmount(volume.target.as_ref()).map_err(device("unmounting", volume.target.as_ref()))
 }

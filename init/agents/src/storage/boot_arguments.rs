@@ -5,6 +5,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 use image_format::disk::ARGUMENTS_AT;
 use machine_config::link::Link;
@@ -22,6 +23,12 @@ pub(super) fn store(disk: &mut impl Disk) -> io::Result<()> {
         Some(sector) => write_at(disk, ARGUMENTS_AT, &sector),
         None => Ok(()),
     }
+}
+
+pub(super) fn copy(from: &Path, to: &mut impl Disk) -> io::Result<()> {
+    let mut sector = [0; LENGTH];
+    File::open(from)?.read_exact_at(&mut sector, ARGUMENTS_AT)?;
+    write_at(to, ARGUMENTS_AT, &sector)
 }
 
 /// Reads the arguments from the disk that the system runs from.

@@ -208,7 +208,7 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// Lists disks with the properties that can select them.
-fn list(disks: &[Disk]) -> String {
+pub(super) fn list(disks: &[Disk]) -> String {
     let name = |disk: &Disk| {
         let mut text = format!("{} of {}", disk.path.display(), size(disk.bytes));
         if !disk.model.is_empty() {

@@ -11,6 +11,7 @@ use image_format::disk::{DATA, IMAGE_MARKER, MARKER_AT, PARTITIONS, STATE};
 use image_format::medium;
 use machine_config::volumes::VolumeName;
 
+use super::record::Record;
 use super::volume;
 
 /// The marker is written before anything else and removed after the last step. Disk images have one of their own.
@@ -136,6 +137,9 @@ pub(crate) fn read(disk: &mut (impl Read + Seek), size: u64) -> io::Result<Conte
     match classify(Ends { size, position: 0, head, tail }) {
         // If STATE was mounted, the disk is in use and has only lost the removal of the marker.
         Found::Marked(_, state) if ext(&part(state, 2048)?).is_some_and(|ext| ext.was_mounted) => {
+            Ok(Content::Slipway)
+        }
+        Found::Marked(..) if Record::read(disk)?.is_some_and(|record| record.is_in_use) => {
             Ok(Content::Slipway)
         }
         Found::Marked(content, _) | Found::Content(content) => Ok(content),

@@ -5,6 +5,8 @@ use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use node_sys::block;
+
 use super::content::{self, HEAD};
 use super::volume::Volume;
 use super::{StorageError, device};
@@ -39,6 +41,12 @@ pub(super) fn create(partition: &Path, volume: &Volume) -> Result<(), StorageErr
     options.extend(["-E", &extended]);
     run("/usr/sbin/mke2fs", &options, partition, 0)?;
     sync(partition)
+}
+
+pub(super) fn size(partition: &Path) -> Result<u64, StorageError> {
+    File::open(partition)
+        .and_then(|file| block::size(&file))
+        .map_err(device("reading the size of", partition))
 }
 
 pub(super) fn sync(partition: &Path) -> Result<(), StorageError> {

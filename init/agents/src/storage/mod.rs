@@ -4,10 +4,14 @@ mod apply;
 mod boot_arguments;
 pub(crate) mod choice;
 pub(crate) mod content;
+mod early;
+pub(crate) mod encryption;
 mod format;
 mod host_paths;
 mod image;
+mod layers;
 mod machine_id;
+pub(crate) mod mirror;
 pub(crate) mod observe;
 pub mod own_disk;
 pub(crate) mod partition;
@@ -15,9 +19,11 @@ pub(crate) mod partition;
 pub(crate) mod power_cuts;
 mod prepare;
 mod quotas;
+pub(crate) mod record;
 pub(crate) mod reset;
 pub(crate) mod select;
 mod settling;
+pub(crate) mod system_disks;
 mod volume;
 pub(crate) mod wipe;
 
@@ -29,10 +35,10 @@ use image_format::disk::{Guids, PARTITIONS};
 use machine_config::service::{Table, TableError};
 use machine_config::volumes::VolumeName;
 use node_common::files::{self, FileError};
-use node_common::notify::Notifier;
 use node_common::{directories, disks, paths};
 use node_sys::host;
 
+use early::Early;
 use partition::PartitionError;
 use prepare::Prepared;
 
@@ -66,6 +72,14 @@ pub enum StorageError {
         path.display()
     )]
     Occupied { path: PathBuf, label: &'static str },
+    #[error("encrypting the disks: {0}")]
+    Keys(String),
+    #[error(
+        "the machine's key does not fit {0}, which is damaged or of another machine, and stays untouched"
+    )]
+    Undecryptable(&'static str),
+    #[error("{0}")]
+    Mirror(String),
     #[error("reading random bytes: {0}")]
     Random(#[source] io::Error),
     #[error(transparent)]
@@ -86,10 +100,10 @@ fn partitioning(path: &Path) -> impl FnOnce(PartitionError) -> StorageError {
 
 /// Returns when STATE and DATA are mounted.
 pub fn run() -> Result<(), StorageError> {
-    let Prepared { disk, reset } = prepare::prepare(&mut Notifier::from_environment())?;
-    for volume in [&volume::STATE, &volume::DATA] {
-        apply::mount(volume, &find_partition(&disk, volume.label)?)?;
-    }
+    let early = &mut Early::new();
+    files::make_directory(system_disks::DIRECTORY.as_ref(), 0o700)?;
+    let Prepared { disk, reset } = prepare::prepare(early)?;
+    layers::mount(&disk, early)?;
     if let Some(reset) = reset {
         reset::finish(&disk, reset)?;
     }
@@ -120,7 +134,7 @@ fn make_directories(is_wanted: impl Fn(&Path) -> bool) -> Result<(), StorageErro
 }
 
 /// Returns the device of the partition `label`. The kernel needs a moment to show new partitions.
-fn find_partition(disk: &Path, label: &'static str) -> Result<PathBuf, StorageError> {
+pub(crate) fn find_partition(disk: &Path, label: &'static str) -> Result<PathBuf, StorageError> {
     let directory = Path::new("/sys/block").join(disk.file_name().unwrap_or_default());
     let start = Instant::now();
     loop {

@@ -11,14 +11,22 @@ use node_sys::block;
 
 use super::choice::{Disk, Owner};
 use super::content::{self, Content};
+use super::system_disks::SystemDisks;
 use super::{StorageError, device, find_partition};
 use crate::config;
 
 /// The disk that the system runs from. `None` for a medium, and for a slot that is a disk of its own.
 pub(crate) fn booted_disk() -> Result<Option<PathBuf>, StorageError> {
+    Ok(booted_slot()?.as_deref().and_then(disks::disk_of).map(disks::node))
+}
+
+/// Its directory in sysfs. On a mirror, the system later reads from two slots.
+pub(crate) fn booted_slot() -> Result<Option<PathBuf>, StorageError> {
     let root = Path::new("/");
-    let found = disks::below(root).map_err(device("finding the device of", root))?;
-    Ok(found.as_deref().and_then(disks::disk_of).map(disks::node))
+    match SystemDisks::load()?.slot {
+        None => disks::below(root).map_err(device("finding the device of", root)),
+        slot => Ok(slot),
+    }
 }
 
 /// Lists disks that can be written to.

@@ -55,6 +55,7 @@ pub(super) fn partition(
     guids: &Guids,
 ) -> Result<(), PartitionError> {
     write_at(disk, MARKER_AT, MARKER)?;
+    super::record::clear(disk)?;
     // An interrupted attempt may have left parts of file systems, which would count as foreign data.
     clear(disk, ALIGNMENT, HEAD.saturating_sub(ALIGNMENT))?;
     clear(disk, ARGUMENTS_AT, boot_arguments::LENGTH as u64)?;
@@ -78,8 +79,9 @@ pub(super) fn partition(
     Ok(disk.sync()?)
 }
 
-/// Clears the superblock of an old STATE, which would make the disk count as one in use.
+/// Clears the record and the superblock of an old STATE, which would make the disk count as one in use.
 pub(super) fn forget_state(disk: &mut impl Disk) -> io::Result<()> {
+    super::record::clear(disk)?;
     clear(disk, disk::start(&STATE), SUPERBLOCK)
 }
 

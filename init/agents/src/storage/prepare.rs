@@ -16,11 +16,12 @@ use trust::enrolment;
 
 use super::choice::{Choice, Disk, Owner, Wanted, choose};
 use super::content::{Content, Reset};
+use super::early::Early;
 use super::partition::{self, Layout};
 use super::settling::Settling;
 use super::{
-    StorageError, boot_arguments, device, find_partition, format, image, observe, partitioning, random_guids,
-    reset, select, volume, wipe,
+    StorageError, boot_arguments, device, image, layers, mirror, observe, partitioning, random_guids, reset,
+    select, volume, wipe,
 };
 use crate::config;
 
@@ -50,6 +51,7 @@ struct Found {
     selector: Option<DiskSelector>,
     wipe: bool,
     install: bool,
+    has_mirror: bool,
     confirmed: Option<enrolment::Disk>,
     /// Further disks are unlikely.
     is_complete: bool,
@@ -71,7 +73,7 @@ impl Disks {
 
     fn find(&mut self) -> Found {
         let is_complete = !self.runs_from_medium || self.settling.is_over();
-        let mut disks = observe::list_disks();
+        let mut disks = one_of_each_mirror(observe::list_disks(), self.booted.as_deref());
         let in_use = disks.iter().filter(|disk| disk.content == Content::Slipway).count();
         // The config selects a disk. With a medium it also says which machine this is.
         let is_needed = self.booted.is_none() && (in_use == 0 || self.runs_from_medium);
@@ -85,9 +87,10 @@ impl Disks {
                 disk.content != Content::Blank || !of_volumes().any(|it| select::matches(it, disk))
             });
         }
+        let has_mirror = config.as_ref().is_some_and(|config| config.mirror.is_some());
         let (selector, wipe, install) =
             config.map_or((None, false, false), |config| (config.disk, config.wipe, config.install));
-        Found { disks, selector, wipe, install, confirmed: confirmed(), is_complete }
+        Found { disks, selector, wipe, install, has_mirror, confirmed: confirmed(), is_complete }
     }
 
     /// Looks for the disk, as the storage agent will do.
@@ -121,13 +124,30 @@ impl Found {
     }
 }
 
+/// An order to reset on any of its disks counts for the whole mirror.
+fn one_of_each_mirror(mut disks: Vec<Disk>, booted: Option<&Path>) -> Vec<Disk> {
+    disks.sort_by_key(|disk| Some(disk.path.as_path()) != booted);
+    let mut kept: Vec<(Disk, Option<_>)> = Vec::new();
+    for disk in disks {
+        let id = matches!(disk.content, Content::Slipway | Content::Reset(_))
+            .then(|| mirror::id(&disk.path))
+            .flatten();
+        match kept.iter_mut().find(|(_, other)| id.is_some() && *other == id) {
+            None => kept.push((disk, id)),
+            Some((first, _)) if disk.content != Content::Slipway => first.content = disk.content,
+            Some(_) => {}
+        }
+    }
+    kept.into_iter().map(|(disk, _)| disk).collect()
+}
+
 /// The operator's choice in `slipway serve`.
 fn confirmed() -> Option<enrolment::Disk> {
     serde_json::from_slice(&files::read(Path::new(paths::ENROLLED_DISK), CONFIRMED_MAX).ok()?).ok()
 }
 
 /// Waits for the machine's disk, and prepares it.
-pub(super) fn prepare(notifier: &mut Notifier) -> Result<Prepared, StorageError> {
+pub(super) fn prepare(early: &mut Early) -> Result<Prepared, StorageError> {
     let mut finder = Disks::new()?;
     loop {
         let found = finder.find();
@@ -140,46 +160,58 @@ pub(super) fn prepare(notifier: &mut Notifier) -> Result<Prepared, StorageError>
         let prepared = |disk: &Disk| Ok(Prepared { disk: disk.path.clone(), reset: None });
         match choice {
             Choice::Use(disk) => {
-                if let Err(error) = grow(&disk.path, &volume::DATA, notifier) {
+                if let Err(error) = grow(&disk.path, &volume::DATA, &mut early.notifier) {
                     tracing::warn!(%error, "DATA keeps its size");
                 }
                 return prepared(disk);
             }
             Choice::FirstBoot(disk) => {
-                notifier.status(&format!("preparing {} for its first boot", disk.path.display()));
-                first_boot(&disk.path)?;
+                early.notifier.status(&format!("preparing {} for its first boot", disk.path.display()));
+                first_boot(&disk.path, early)?;
                 return prepared(disk);
             }
             Choice::Reset(disk) => {
-                notifier.status(&format!(
+                early.notifier.status(&format!(
                     "resetting the machine: its data on {} is removed",
                     disk.path.display()
                 ));
                 let Content::Reset(options) = disk.content else { return prepared(disk) };
-                reset::begin(&disk.path, options)?;
+                if !reset::begin(&disk.path, options, early)? {
+                    continue;
+                }
                 let esp = disks::partition(&observe::sysfs(&disk.path), ESP.name);
-                if finder.runs_from_medium && !options.keep_data && esp.is_ok_and(|esp| esp.is_none()) {
+                if (finder.runs_from_medium || found.has_mirror)
+                    && !options.keep_data
+                    && esp.is_ok_and(|esp| esp.is_none())
+                {
                     // The next config may ask for an installation.
-                    create(&disk.path, layout(disk.bytes, found.install))?;
+                    create(&disk.path, layout(disk.bytes, found.install || found.has_mirror), early)?;
                 }
                 return Ok(Prepared { disk: disk.path.clone(), reset: Some(options) });
             }
             Choice::Partition(disk) => {
-                notifier.status(&format!("partitioning {}", disk.path.display()));
-                let layout =
-                    if finder.runs_from_medium { layout(disk.bytes, found.install) } else { Layout::Data };
-                create(&disk.path, layout)?;
+                early.notifier.status(&format!("partitioning {}", disk.path.display()));
+                let layout = if finder.runs_from_medium || found.has_mirror {
+                    layout(disk.bytes, found.install || found.has_mirror)
+                } else {
+                    Layout::Data
+                };
+                create(&disk.path, layout, early)?;
                 return prepared(disk);
             }
             Choice::Clear(disk) => {
-                notifier.status(&format!("clearing {}, which holds {}", disk.path.display(), disk.holds()));
+                early.notifier.status(&format!(
+                    "clearing {}, which holds {}",
+                    disk.path.display(),
+                    disk.holds()
+                ));
                 if let Err(error) = wipe::wipe(disk) {
-                    notifier.problem(&error.to_string());
+                    early.notifier.problem(&error.to_string());
                     thread::sleep(POLL);
                 }
             }
             Choice::Wait(problem) => {
-                notifier.problem(&problem.to_string());
+                early.notifier.problem(&problem.to_string());
                 thread::sleep(POLL);
             }
         }
@@ -194,24 +226,24 @@ fn layout(bytes: u64, install: bool) -> Layout {
 }
 
 /// Partitions a blank disk and creates both file systems.
-fn create(path: &Path, layout: Layout) -> Result<(), StorageError> {
+fn create(path: &Path, layout: Layout, early: &mut Early) -> Result<(), StorageError> {
     let (mut disk, size, sector_size) = open(path)?;
     partition::partition(&mut disk, size, sector_size, layout, &random_guids()?)
         .map_err(partitioning(path))?;
     block::reread_partitions(&disk).map_err(device("re-reading the partitions of", path))?;
     boot_arguments::store(&mut disk).map_err(device("writing to", path))?;
-    format_partitions(path, &mut disk)
+    format_partitions(path, &mut disk, early)
 }
 
 /// Completes a disk image that the system runs from.
-fn first_boot(path: &Path) -> Result<(), StorageError> {
+fn first_boot(path: &Path, early: &mut Early) -> Result<(), StorageError> {
     let (mut disk, size, sector_size) = open(path)?;
     let length = image::adopt(&mut disk, size, sector_size, &random_guids()?).map_err(partitioning(path))?;
     // The kernel cannot read the table again while the system runs from a partition.
     let number = i32::try_from(PARTITIONS.len()).unwrap_or(0);
     block::resize_partition(&disk, number, disk::start(&DATA), length)
         .map_err(device("enlarging the last partition of", path))?;
-    format_partitions(path, &mut disk)
+    format_partitions(path, &mut disk, early)
 }
 
 /// Opens a disk, and reads its size and that of its sectors.
@@ -222,10 +254,8 @@ pub(super) fn open(path: &Path) -> Result<(File, u64, u64), StorageError> {
     Ok((disk, size, sector_size.into()))
 }
 
-fn format_partitions(path: &Path, disk: &mut File) -> Result<(), StorageError> {
-    for volume in [&volume::STATE, &volume::DATA] {
-        format::create(&find_partition(path, volume.label)?, volume)?;
-    }
+fn format_partitions(path: &Path, disk: &mut File, early: &mut Early) -> Result<(), StorageError> {
+    layers::format(path, early)?;
     partition::finish(disk).map_err(device("removing the marker on", path))
 }
 

@@ -8,28 +8,36 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use image_format::disk::{DATA, MARKER_AT, STATE};
+use image_format::disk::{MARKER_AT, STATE};
 use machine_config::volumes::VolumeName;
 use node_common::control::message::{Answer, Order, Request, ShutdownKind};
 use node_common::control::{CONTROL, client};
-use node_common::{disks, paths};
+use node_common::paths;
 use node_sys::block;
 
 use super::content::{self, Content, Reset};
+use super::early::Early;
 use super::partition::{self, Disk, write_at};
-use super::{StorageError, device, find_partition, format, own_disk, volume, wipe};
+use super::record::Record;
+use super::system_disks::SystemDisks;
+use super::{
+    StorageError, device, find_partition, format, layers, mirror, observe, own_disk, prepare, volume, wipe,
+};
 
 /// Writes the order. The next boot carries it out.
 pub(crate) fn order(reset: Reset) -> Result<(), StorageError> {
-    let state = Path::new("/state");
-    let partition = disks::below(state).map_err(device("finding the device of", state))?;
-    let path = partition.as_deref().and_then(disks::disk_of).map(disks::node);
-    let path =
-        path.ok_or_else(|| StorageError::Reset("/state is not on a disk with partitions".to_owned()))?;
-    let mut disk =
-        fs::File::options().read(true).write(true).open(&path).map_err(device("opening", &path))?;
-    let size = block::size(&disk).map_err(device("reading the size of", &path))?;
-    write_order(&mut disk, size, reset).map_err(device("writing to", &path))
+    let disks = SystemDisks::load()?;
+    if reset.keep_data && disks.record.is_some() {
+        return Err(StorageError::Reset(
+            "--keep-data does not work with encrypted or mirrored disks".to_owned(),
+        ));
+    }
+    disks.paths().try_for_each(|path| order_on(path, reset))
+}
+
+fn order_on(path: &Path, reset: Reset) -> Result<(), StorageError> {
+    let (mut disk, size, _) = prepare::open(path)?;
+    write_order(&mut disk, size, reset).map_err(device("writing to", path))
 }
 
 fn write_order(disk: &mut impl Disk, size: u64, reset: Reset) -> io::Result<()> {
@@ -42,23 +50,34 @@ fn write_order(disk: &mut impl Disk, size: u64, reset: Reset) -> io::Result<()> 
     disk.sync()
 }
 
-/// Whether the disk of a partition is to be reset, so that its config does not count any more.
-pub(crate) fn is_reset(partition: &Path) -> bool {
+/// Whether a disk is to be reset, so that its config does not count any more.
+pub(crate) fn is_reset(disk: &Path) -> bool {
     let read = || {
-        let sysfs = Path::new("/sys/class/block").join(partition.file_name()?);
-        let sysfs = fs::canonicalize(sysfs).ok()?;
         let mut sector = [0; 512];
-        let disk = fs::File::open(disks::node(disks::disk_of(&sysfs)?)).ok()?;
-        disk.read_exact_at(&mut sector, MARKER_AT).ok()?;
+        fs::File::open(disk).ok()?.read_exact_at(&mut sector, MARKER_AT).ok()?;
         Reset::parse(&sector)
     };
     read().is_some()
 }
 
 /// Creates new file systems. The secrets in STATE are overwritten.
-pub(super) fn begin(disk: &Path, options: Reset) -> Result<(), StorageError> {
-    if !options.keep_data {
-        format::create(&find_partition(disk, DATA.name)?, &volume::DATA)?;
+/// Returns false for an order that does not count.
+pub(super) fn begin(disk: &Path, options: Reset, early: &mut Early) -> Result<bool, StorageError> {
+    let id = mirror::id(disk);
+    let mut others = id.map(|_| observe::list_disks()).unwrap_or_default();
+    others.retain(|other| other.path != disk && mirror::id(&other.path) == id);
+    // A thief can write the order, and would then give the machine his own config.
+    if options.keep_data && Record::load(disk)?.is_some() {
+        return others
+            .iter()
+            .map(|other| other.path.as_path())
+            .chain([disk])
+            .try_for_each(remove_order)
+            .map(|()| false);
+    }
+    for other in &others {
+        order_on(disk, options)?;
+        wipe::wipe(other)?;
     }
     let state = find_partition(disk, STATE.name)?;
     let mut file =
@@ -66,7 +85,12 @@ pub(super) fn begin(disk: &Path, options: Reset) -> Result<(), StorageError> {
     let size = block::size(&file).map_err(device("reading the size of", &state))?;
     wipe::zero(&mut file, 0..size).map_err(device("clearing", &state))?;
     drop(file);
-    format::create(&state, &volume::STATE)
+    if options.keep_data { format::create(&state, &volume::STATE) } else { layers::format(disk, early) }?;
+    Ok(true)
+}
+
+fn remove_order(path: &Path) -> Result<(), StorageError> {
+    partition::finish(&mut prepare::open(path)?.0).map_err(device("removing the marker on", path))
 }
 
 /// Removes the order, when STATE and DATA are mounted.
@@ -81,8 +105,7 @@ pub(super) fn finish(path: &Path, options: Reset) -> Result<(), StorageError> {
             _ => {}
         }
     }
-    let mut disk = fs::File::options().read(true).write(true).open(path).map_err(device("opening", path))?;
-    partition::finish(&mut disk).map_err(device("removing the marker on", path))?;
+    remove_order(path)?;
     if options.power_off { power_off() } else { Ok(()) }
 }
 

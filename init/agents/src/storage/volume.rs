@@ -37,17 +37,11 @@ pub(super) const DATA: Volume = Volume {
 
 /// A directory of DATA that can have a disk of its own.
 pub(super) fn named(name: VolumeName) -> Volume {
-    let private = Volume { mode: 0o700, has_quotas: false, ..DATA };
+    let private = Volume { label: name.label(), mode: 0o700, has_quotas: false, ..DATA };
     match name {
-        VolumeName::Etcd => {
-            Volume { label: "slipway-etcd", target: paths::ETCD_DATA, has_programs: false, ..private }
-        }
-        VolumeName::Containerd => {
-            Volume { label: "slipway-images", target: "/var/lib/containerd", mode: 0o711, ..private }
-        }
-        VolumeName::Local => {
-            Volume { label: "slipway-local", target: "/var/volumes", has_quotas: true, ..private }
-        }
+        VolumeName::Etcd => Volume { target: paths::ETCD_DATA, has_programs: false, ..private },
+        VolumeName::Containerd => Volume { target: "/var/lib/containerd", mode: 0o711, ..private },
+        VolumeName::Local => Volume { target: "/var/volumes", has_quotas: true, ..private },
     }
 }
 
@@ -78,7 +72,7 @@ pub(super) fn plan(volume: &Volume, found: &Found) -> Option<Vec<Step>> {
         return ([STATE, DATA].contains(volume) && content::is_zero(&found.head))
             .then(|| vec![Step::Create, Step::Mount]);
     };
-    let repairs = *volume == DATA && found.was_adding_quotas;
+    let repairs = volume.label == DATA.label && found.was_adding_quotas;
     let steps = [
         repairs.then_some(Step::Repair),
         Some(Step::Check),

@@ -6,6 +6,8 @@ use image_format::disk::{ESP, SLOT_A, SLOT_B};
 use image_format::medium;
 use node_common::{disks, paths};
 
+use crate::storage::observe;
+
 const IN_MEMORY: &str =
     "the system runs from memory: boot a newer ISO image, or a newer image over the network";
 const NO_LOADER: &str = "the machine's disk has no boot loader: start the machine with a newer image";
@@ -24,7 +26,7 @@ pub(super) fn find() -> Result<Partitions, String> {
     if Path::new(paths::MEDIUM).join(medium::SLOT).exists() {
         return Err(IN_MEMORY.to_owned());
     }
-    let running = disks::below(Path::new("/")).map_err(|error| format!("finding the disk of /: {error}"))?;
+    let running = observe::booted_slot().map_err(|error| error.to_string())?;
     let running = running.ok_or(IN_MEMORY)?;
     let disk = disks::disk_of(&running).ok_or(NO_LOADER)?;
     let find = |name: &str| match disks::partition(disk, name) {

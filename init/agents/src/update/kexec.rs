@@ -18,6 +18,7 @@ use node_common::{memory, paths};
 
 use super::{disk, kernels, secure_boot};
 use crate::socket;
+use crate::storage::encryption::tpm;
 
 /// GRUB names its partition. With UEFI, a variable does, which the next kernel can still read.
 const LOADER: &str = "slipway.loader=";
@@ -53,6 +54,9 @@ pub fn run() -> Result<(), FileError> {
 
 /// Returns the version.
 fn load() -> Result<String, Box<dyn Error>> {
+    if tpm::is_in_use() {
+        return Err("the TPM unlocks the disks only after the firmware".into());
+    }
     let mut esp = File::options().read(true).write(true).open(disk::find()?.esp)?;
     let all = kernels::list(&mut esp)?;
     let name =

@@ -11,6 +11,7 @@ mod kernels;
 pub mod kexec;
 mod offer;
 mod record;
+pub(crate) mod replica;
 mod secure_boot;
 mod server;
 mod trial;

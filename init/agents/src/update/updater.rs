@@ -27,11 +27,13 @@ use super::failure;
 use super::kernels::{self, Kernel};
 use super::offer::{self, Machine};
 use super::record::{Failure, Record};
+use super::replica;
 use super::trial::{Trial, Verdict};
 use super::write::{Target, write};
 use crate::config::{self, trusted_keys};
 use crate::health;
 use crate::install::{check_slot, step};
+use crate::storage::encryption::tpm;
 
 const POLL: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(30);
@@ -133,7 +135,29 @@ impl System {
             _ if name.generation == from.generation => None,
             _ => Some(name.state),
         };
-        kernels::rename(&mut esp, change).map_err(doing("renaming a kernel"))
+        kernels::rename(&mut esp, change).map_err(doing("renaming a kernel"))?;
+        replica::follow();
+        Ok(())
+    }
+
+    /// Makes sure that the kernel that does not run can open the disks.
+    fn admit_other(&self) -> Outcome<()> {
+        let Some(other) = self.kernels()?.other else { return Ok(()) };
+        // It would write to one half of a mirror.
+        if config::early::load().is_some() && !schema::refused_by(other.reader, &config::stored()?).is_empty()
+        {
+            return Err(format!(
+                "version {} is too old for this machine's encrypted or mirrored disks",
+                other.version
+            ));
+        }
+        if !tpm::is_in_use() {
+            return Ok(());
+        }
+        let image = kernels::read(&mut Self::open(&self.partitions.esp)?, &other)
+            .map_err(doing("reading the kernel"))?;
+        tpm::admit(&image)
+            .map_err(|error| format!("sealing the disks' secret: {error}; `tpm = false` leaves the TPM out"))
     }
 
     fn status(&self, kernels: &Kernels, record: &Record) -> Upgrade {
@@ -261,6 +285,9 @@ impl Updater {
             contents,
             &mut progress,
         )?;
+        drop(kernel);
+        system.admit_other()?;
+        replica::follow();
         notifier.status(&format!("version {} is written", header.version));
         let mut status = self.lock_status();
         *status = Upgrade {
@@ -306,6 +333,7 @@ impl Updater {
         }
         let open = || Uncached::open(&system.partitions.other).map_err(step("opening the slot"));
         check_slot(open, &old.root, &mut |_| ()).map_err(doing("checking the earlier version"))?;
+        system.admit_other()?;
         system.rename(running.name, KernelState::ROLLED_BACK)?;
         Ok(Upgrade { update: Some(name(&old)), ..self.status() })
     }

@@ -39,6 +39,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     };
     let contents = lab.run(&args.lab, context, |cluster, site| {
         let fleet = Fleet {
+            recovery_key: None,
             target: Target::load(cluster, None, &[], site)?,
             roles: catalog.roles,
             api: Some(Kubernetes::load(cluster, site)?),

@@ -274,6 +274,9 @@ pub struct PlannedMachine {
     #[serde(default)]
     #[schemars(example = true)]
     pub wipe: bool,
+    /// A second disk that [mirrors](mirror.md) `disk`, selected in the same way.
+    #[schemars(with = "Option<BTreeMap<String, String>>", example = serde_json::json!({ "serial": "S4EWNX2P" }))]
+    pub mirror: Option<DiskSelector>,
     /// [Disks of their own](disks.md#more-disks) for `etcd`, `containerd` and `local` volumes, each selected like `disk`.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, serde_json::Value>", example = serde_json::json!({ "containerd": { "serial": "S4EWNX1K" } }))]

@@ -103,8 +103,10 @@ fn expand(document: &mut DeTable<'_>) {
     });
     for machine in lists.flat_map(|list| list.iter_mut()) {
         let DeValue::Table(machine) = machine.get_mut() else { continue };
-        if let Some(disk) = machine.get_mut("disk") {
-            table("path", disk);
+        for key in ["disk", "mirror"] {
+            if let Some(disk) = machine.get_mut(key) {
+                table("path", disk);
+            }
         }
         if let Some(DeValue::Table(volumes)) = machine.get_mut("volumes").map(Spanned::get_mut) {
             volumes.iter_mut().for_each(|(_, disk)| table("path", disk));

@@ -82,6 +82,7 @@ impl PlannedPool {
             disk: self.disk.clone(),
             install: self.install,
             wipe: false,
+            mirror: None,
             volumes: Volumes::default(),
             zone: None,
             labels: self.labels.clone(),

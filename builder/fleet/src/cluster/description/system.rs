@@ -16,6 +16,8 @@ use super::site_checks::all_subnets;
 const ARGUMENTS_MAX: usize = 1024;
 /// The kernel panics with more than 32 arguments that it does not know.
 const WORDS_MAX: usize = 28;
+/// A machine asks one after the other.
+const TANG_MAX: usize = 8;
 
 pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
     let system = &plan.system;
@@ -46,6 +48,18 @@ pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
     }
     if system.platform == Some(Platform::Vmware) && !system.components().contains(GuestAgent::Vmware.name()) {
         errors.add("system.platform", "the guest agent reads the user data: add guest-agents = [\"vmware\"]");
+    }
+    for (n, server) in system.disk_encryption.iter().flat_map(|it| &it.tang).enumerate() {
+        let mut refuse = |problem: &str| errors.add(&format!("system.disk-encryption.tang.{n}"), problem);
+        if n == TANG_MAX {
+            refuse(&format!("name at most {TANG_MAX} Tang servers"));
+        }
+        if !server.url.as_str().starts_with("http://") {
+            refuse("use http://: Tang needs no TLS, and a locked machine cannot check dates");
+        }
+        if server.thumbprint.len() != 43 || !is_word(&server.thumbprint, "") {
+            refuse("a thumbprint has the 43 characters that `tang-show-keys` prints on the server");
+        }
     }
     if let Some(oidc) = &plan.kubernetes.oidc {
         if !oidc.issuer.as_str().starts_with("https://") {

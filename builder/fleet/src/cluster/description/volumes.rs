@@ -1,4 +1,4 @@
-//! Checks `volumes` of machines.
+//! Checks `mirror` and `volumes` of machines.
 
 use machine_config::Part;
 use machine_config::machine::DiskSelector;
@@ -9,6 +9,20 @@ use super::{Description, Diagnostics, disk};
 pub(super) fn check(plan: &mut Description, errors: &mut Diagnostics<'_>) {
     for (n, machine) in plan.machines.iter_mut().enumerate() {
         let (is_node, mut taken) = (machine.is_node(), Vec::from_iter(machine.disk.clone()));
+        if let Some(mirror) = &mut machine.mirror {
+            let mut refuse = |problem: &str| errors.add(&format!("machine.{n}.mirror"), problem);
+            match disk::selector(mirror) {
+                Err(problem) => refuse(&problem),
+                Ok(_) if taken.is_empty() => {
+                    refuse("a mirror also needs `disk`, which selects the first disk")
+                }
+                Ok(known) if taken.contains(&known) => {
+                    refuse("`disk` and `mirror` must select different disks: use `serial`")
+                }
+                Ok(known) => *mirror = known,
+            }
+            taken.push(mirror.clone());
+        }
         for (name, selector) in machine.volumes.selectors() {
             let mut refuse = |problem| errors.add(&format!("machine.{n}.volumes.{name}"), problem);
             match disk::selector(selector) {
@@ -47,6 +61,27 @@ mod tests {
             ("containers = '/dev/sdb'", "containerd"),
         ] {
             let error = parse(volumes).unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn wrong_mirrors_and_tang_servers_are_refused() {
+        let tang = |url, length| {
+            format!("[[system.disk-encryption.tang]]\nurl = '{url}'\nthumbprint = '{}'", "a".repeat(length))
+        };
+        let parse =
+            |lines: &str| super::super::parse_shipped(&format!("{}{lines}", crate::cluster::examples::DEMO));
+        parse(&format!("disk = 'sda'\nmirror = 'sdb'\n{}", tang("http://tang", 43))).unwrap();
+        for (lines, reason) in [
+            ("mirror = 'sdb'", "also needs `disk`"),
+            ("disk = 'sda'\nmirror = '/dev/sda'", "different disks"),
+            ("disk = 'sda'\nmirror = 'sdb'\nvolumes.local = 'sdb'", "named twice"),
+            ("[system]\ndisk-encryption = true", "{ tpm = true }"),
+            (&tang("https://tang", 43), "use http://"),
+            (&tang("http://tang", 27), "43 characters"),
+        ] {
+            let error = parse(lines).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
         }
     }

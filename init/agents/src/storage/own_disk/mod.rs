@@ -2,7 +2,7 @@
 
 mod choice;
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -15,11 +15,12 @@ use node_common::{disks, files};
 use node_sys::block;
 
 use self::choice::{Choice, Record, choose};
+use super::encryption::{self, convert};
 use super::partition::{self, Layout};
 use super::volume::{self, Volume};
 use super::{
-    StorageError, apply, device, find_partition, format, make_directories, observe, partitioning, prepare,
-    random_guids, select,
+    StorageError, apply, device, find_partition, make_directories, observe, partitioning, prepare,
+    random_guids, select, system_disks,
 };
 use crate::machine;
 
@@ -57,9 +58,7 @@ fn attempt(
         files::make_directory(records, 0o700)?;
         files::make_directory(target, volume.mode)?;
         // Two volumes must not take the same blank disk.
-        let lock = File::open(records)
-            .and_then(|file| file.lock().map(|()| file))
-            .map_err(device("locking", records))?;
+        let lock = system_disks::lock(records)?;
         let (disks, record) = (observe::list_disks(), load(name)?);
         if record.is_none() && fs::read_dir(target).map_err(device("listing", target))?.next().is_some() {
             return Ok(Some(format!(
@@ -91,8 +90,11 @@ fn attempt(
         if let Err(error) = prepare::grow(&disk.path, volume, notifier) {
             tracing::warn!(%error, "{name} keeps its size");
         }
-        match apply::mount(volume, &find_partition(&disk.path, volume.label)?) {
-            Err(StorageError::Occupied { path, .. }) => {
+        let path = find_partition(&disk.path, volume.label)?;
+        let converted = convert::finish(volume, &path, &mut |state| notifier.problem(state));
+        match converted.and_then(|()| apply::mount(volume, &encryption::open(volume, &path)?)) {
+            Err(StorageError::Occupied { .. } | StorageError::Undecryptable(_)) => {
+                encryption::close(volume)?;
                 let path = path.display();
                 return Ok(Some(format!(
                     "{path} has lost its file system: repair it, or run slipway disk wipe"
@@ -124,7 +126,8 @@ fn create(
             .map_err(partitioning(path))?;
         block::reread_partitions(&disk).map_err(device("re-reading the partitions of", path))?;
     }
-    format::create(&find_partition(path, volume.label)?, volume)?;
+    convert::mark_as_done(volume)?;
+    encryption::format(volume, &find_partition(path, volume.label)?)?;
     partition::finish(&mut disk).map_err(device("removing the marker on", path))?;
     save(name, &Record { is_formatted: true, ..record })
 }

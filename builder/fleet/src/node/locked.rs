@@ -1,0 +1,98 @@
+//! Machines that cannot read their disk yet. They have no certificate, and send a greeting in place of TLS.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use trust::disk_secret::{Challenge, Greeting, LINE_MAX, Wrapped};
+use trust::enrolment::KeyPair;
+
+use super::{CONNECT_TIMEOUT, Machine, Target};
+use crate::cluster::{Plan, directory};
+
+/// The error of a connection to such a machine.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", printable(&.0.state))]
+pub struct Waiting(pub Greeting);
+
+/// What unlocks one boot of one machine.
+#[derive(Debug)]
+pub struct Answer {
+    /// Why the machine is locked. Only somebody with its disk can forge this.
+    pub reason: String,
+    wrapped: Wrapped,
+}
+
+/// Whether each boot needs an operator. Otherwise a locked machine is a reason to look at it.
+pub fn is_routine(plan: &Plan) -> bool {
+    plan.system.disk_encryption.as_ref().is_some_and(|ways| ways.needs_operator())
+}
+
+pub fn recovery_key(cluster: &Path) -> Result<KeyPair> {
+    directory::read_secrets(cluster)?
+        .disk_recovery()
+        .context("the cluster's secrets have no disk-recovery-key: get the newest copy of its directory")
+}
+
+impl Answer {
+    pub fn new(target: &Target, machine: &str, challenge: &str, key: &KeyPair) -> Result<Self> {
+        const OPENING: &str = "opening its request with this cluster's recovery key";
+        let Challenge { wrapped, reply_to, reason } = Challenge::open(challenge, key).context(OPENING)?;
+        let (secret, owner) = wrapped.open(key).context(OPENING)?;
+        ensure!(
+            target.signed_for(machine).is_some_and(|name| name.as_str() == owner),
+            "it asks for the key of {owner:?}"
+        );
+        Ok(Self { reason: printable(&reason), wrapped: secret.wrap(&owner, &reply_to)? })
+    }
+
+    pub async fn send(&self, machine: &Machine) -> Result<()> {
+        let sending = async {
+            let (mut stream, _) = connect(machine).await?;
+            stream.write_all(format!("{}\n", serde_json::to_string(&self.wrapped)?).as_bytes()).await?;
+            ensure!(receive(&mut stream).await?.challenge.is_none(), "it is still locked: try again");
+            Ok(())
+        };
+        timeout(CONNECT_TIMEOUT, sending).await.context("no answer in time")?
+    }
+}
+
+pub(super) async fn connect(machine: &Machine) -> Result<(BufReader<TcpStream>, Greeting)> {
+    let mut stream =
+        BufReader::new(TcpStream::connect(machine.address.clone()?).await.context("connecting")?);
+    let greeting = receive(&mut stream).await?;
+    Ok((stream, greeting))
+}
+
+async fn receive(stream: &mut BufReader<TcpStream>) -> Result<Greeting> {
+    let mut line = Vec::new();
+    stream.take(LINE_MAX).read_until(b'\n', &mut line).await?;
+    serde_json::from_slice(&line).context("reading its state")
+}
+
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use trust::disk_secret::DiskSecret;
+
+    use super::*;
+
+    #[test]
+    fn only_the_owner_of_a_disk_gets_its_secret() {
+        let ([recovery, boot], secret) = ([(); 2].map(|()| KeyPair::generate()), DiskSecret::generate());
+        let wrapped = secret.wrap("cp1", &recovery.public()).unwrap();
+        let challenge = Challenge { wrapped, reply_to: boot.public(), reason: "a\x1bb".to_owned() }
+            .seal(&recovery.public())
+            .unwrap();
+        let answer = |machine, key| Answer::new(&Target::simulated(Vec::new()), machine, &challenge, key);
+        let Answer { reason, wrapped } = answer("cp1", &recovery).unwrap();
+        assert_eq!((reason.as_str(), wrapped.open(&boot).unwrap().0), ("a b", secret));
+        assert_eq!(answer("w1", &recovery).unwrap_err().to_string(), "it asks for the key of \"cp1\"");
+        assert!(answer("cp1", &boot).unwrap_err().to_string().contains("recovery key"));
+    }
+}

@@ -1,0 +1,75 @@
+//! The settings that a machine with encrypted or mirrored disks needs before it can read STATE. They have no secrets.
+
+use std::io::{self, BufReader};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use machine_config::kubernetes::Kubernetes;
+use machine_config::system::System;
+use machine_config::{MachineConfig, PlainConfig};
+use node_api::limits::CONFIG_BYTES_MAX;
+use node_common::disk_requests::{DisksRequest, SOCKET};
+use node_common::files::{self, FileError};
+use node_common::notify::Notifier;
+use node_common::paths;
+
+use super::ConfigAgentError;
+use crate::{health, socket};
+
+/// A request of the node API may be waiting.
+const STORED_WITHIN: Duration = Duration::from_secs(3);
+
+pub(crate) fn is_needed(config: &MachineConfig) -> bool {
+    config.mirror.is_some() || config.system.disk_encryption.is_some()
+}
+
+pub(crate) fn text(config: &MachineConfig) -> String {
+    let mut plain = config.plain();
+    plain.system = System {
+        hosts: plain.system.hosts,
+        disk_encryption: plain.system.disk_encryption,
+        ..System::default()
+    };
+    plain.cluster.kubernetes = Kubernetes::default();
+    plain.cluster.machines.clear();
+    // This type always encodes.
+    toml::to_string(&plain).unwrap_or_default()
+}
+
+pub(crate) fn load() -> Option<(PlainConfig, String)> {
+    let text = files::read_text(paths::EARLY_CONFIG.as_ref(), CONFIG_BYTES_MAX as u64).ok()?;
+    Some((PlainConfig::parse(&text).ok()?, text))
+}
+
+pub(super) fn store(config: &MachineConfig) -> Result<(), FileError> {
+    let path = Path::new(paths::EARLY_CONFIG);
+    if !is_needed(config) && !path.exists() {
+        return Ok(());
+    }
+    files::replace(path, text(config).as_bytes(), 0o600)?;
+    // A reboot may follow at once. Otherwise the disks agent finds the file by itself, and reports errors.
+    let _ = UnixStream::connect(SOCKET).and_then(|agent| -> io::Result<Result<(), String>> {
+        agent.set_read_timeout(Some(STORED_WITHIN))?;
+        socket::send(&agent, &DisksRequest::StoreConfig)?;
+        socket::receive(&mut BufReader::new(agent))
+    });
+    Ok(())
+}
+
+/// A first config may come after the disk was formatted. The machine then reboots, before any secret is on a plain disk.
+pub(super) fn encrypt_first(config: &MachineConfig, notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
+    let is_late = ![paths::DISK_SECRET, paths::ACCEPTED, paths::EARLY_CONFIG]
+        .iter()
+        .any(|path| Path::new(path).exists());
+    if is_late && config.system.disk_encryption.is_some() {
+        store(config)?;
+        let reason = "the config needs an encrypted disk";
+        notifier.status(reason);
+        health::reboot(reason.to_owned()).map_err(ConfigAgentError::Health)?;
+        loop {
+            std::thread::park();
+        }
+    }
+    Ok(())
+}

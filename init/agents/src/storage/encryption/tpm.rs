@@ -1,0 +1,130 @@
+//! Seals the secret for each version on the disk, with the program `tpm-seal`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use image_format::uki;
+use node_common::text::hex;
+use node_common::{paths, process};
+use serde::{Deserialize, Serialize};
+use trust::disk_secret::DiskSecret;
+
+use super::Keys;
+use crate::machine;
+
+const DEVICE: &str = "/dev/tpmrm0";
+const TIMEOUT: Duration = Duration::from_secs(60);
+const UNTOUCHED: [u8; 32] = [0; 32];
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Sealed {
+    pcrs: Pcrs,
+    object: String,
+}
+
+/// PCRs 7, 11 and 12 in hex.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Pcrs {
+    secure_boot: String,
+    system: String,
+    arguments: String,
+}
+
+impl Pcrs {
+    fn read() -> Result<Self, String> {
+        let read = |number| match fs::read_to_string(format!("/sys/class/tpm/tpm0/pcr-sha256/{number}")) {
+            Ok(text) => Ok(text.trim().to_lowercase()),
+            Err(_) => Err("there is no TPM 2.0 with SHA-256".to_owned()),
+        };
+        Ok(Self { secure_boot: read(7)?, system: read(11)?, arguments: read(12)? })
+    }
+
+    fn seal(self) -> Result<Sealed, String> {
+        // Any other system would get the secret, too.
+        if self.system == hex(&UNTOUCHED) {
+            return Err("the TPM needs a boot from the disk by UEFI".to_owned());
+        }
+        let object = run(&[
+            "seal",
+            paths::DISK_SECRET,
+            &format!("{}{}{}", self.secure_boot, self.system, self.arguments),
+        ])?;
+        Ok(Sealed { pcrs: self, object: String::from_utf8_lossy(&object).into_owned() })
+    }
+
+    fn changes(&self, before: &Self) -> Vec<&'static str> {
+        let all = [
+            (self.secure_boot != before.secure_boot).then_some("Secure Boot or its keys have changed"),
+            (self.system != before.system).then_some("this system did not come by an upgrade"),
+            (self.arguments != before.arguments).then_some("the kernel's arguments have changed"),
+        ];
+        all.into_iter().flatten().collect()
+    }
+}
+
+pub(super) fn unseal(all: &[Sealed]) -> Result<DiskSecret, String> {
+    let now = Pcrs::read()?;
+    let nearest =
+        all.iter().min_by_key(|sealed| now.changes(&sealed.pcrs).len()).ok_or("the TPM has no key yet")?;
+    // The TPM decides, and the PCRs only explain.
+    let secret = run(&["unseal", &nearest.object])
+        .map_err(|error| [vec![error.as_str()], now.changes(&nearest.pcrs)].concat().join(": "))?;
+    Ok(DiskSecret(secret.try_into().map_err(|_| "the TPM has another secret")?))
+}
+
+/// Nothing can unseal afterwards. Plain machines do this, too: a thief could give one his own config, and use a pod.
+pub(in crate::storage) fn latch() -> Result<(), String> {
+    if Path::new(DEVICE).exists() { run(&["latch"]).map(drop) } else { Ok(()) }
+}
+
+/// After the TPM has failed in this boot.
+pub(super) fn discard_running(all: &mut Vec<Sealed>) {
+    if let Ok(now) = Pcrs::read() {
+        all.retain(|sealed| sealed.pcrs != now);
+    }
+}
+
+pub(super) fn renew(all: &mut Vec<Sealed>, is_wanted: bool) -> Result<(), String> {
+    if !is_wanted {
+        all.clear();
+        return Ok(());
+    }
+    let now = Pcrs::read()?;
+    if all.iter().all(|sealed| sealed.pcrs != now) {
+        let new = now.seal()?;
+        all.retain(|old| old.pcrs.secure_boot == new.pcrs.secure_boot && old.pcrs.system != new.pcrs.system);
+        all.push(new);
+    }
+    Ok(())
+}
+
+pub(crate) fn is_in_use() -> bool {
+    let ways = machine::load_plain().ok().and_then(|config| config.system.disk_encryption);
+    ways.is_some_and(|ways| ways.tpm)
+        && [DEVICE, paths::DISK_SECRET].iter().all(|path| Path::new(path).exists())
+}
+
+/// Lets the TPM unlock the running system and this unified kernel image, and no other.
+pub(crate) fn admit(image: &[u8]) -> Result<(), String> {
+    let now = Pcrs::read()?;
+    let is_network_boot =
+        fs::read_to_string("/proc/cmdline").is_ok_and(|words| words.contains("slipway.config="));
+    let arguments = if is_network_boot { hex(&UNTOUCHED) } else { now.arguments.clone() };
+    let next = Pcrs { system: hex(&uki::pcr_11(image)), arguments, ..now.clone() }.seal()?;
+    let changed = Keys::change(|keys| {
+        keys.tpm.retain(|sealed| sealed.pcrs == now && sealed.pcrs != next.pcrs);
+        keys.tpm.push(next);
+    });
+    changed.map(drop).map_err(|error| error.to_string())
+}
+
+fn run(arguments: &[&str]) -> Result<Vec<u8>, String> {
+    match process::output(Command::new("/usr/sbin/tpm-seal").args(arguments), TIMEOUT) {
+        Ok(output) if output.status.success() => Ok(output.stdout),
+        Ok(output) => Err(format!("TPM: {}", String::from_utf8_lossy(&output.stderr).trim())),
+        Err(error) => Err(format!("running tpm-seal: {error}")),
+    }
+}
