@@ -27,6 +27,7 @@ jobs:
           - disks
           - docs
           - earlier-releases
+          - encryption
           - failover
           - firmware
           - inspect
@@ -35,6 +36,7 @@ jobs:
           - lifecycle
           - lost-nodes
           - minor-versions
+          - mirror
           - networks
           - patches
           - plugins

@@ -9,6 +9,7 @@ mod cluster;
 mod company;
 mod dashboard;
 mod disasters;
+mod disk_layers;
 mod docs;
 mod earlier_release;
 mod etcd;
@@ -70,6 +71,7 @@ fn main() -> ExitCode {
         [
             vec![integrity::on_qemu(), plugins::on_qemu(), more_disks::on_qemu()],
             bad_upgrade::on_qemu(),
+            disk_layers::on_qemu(),
             kexec::trials(),
             single::trials(),
             machines::trials(),
@@ -105,6 +107,7 @@ fn main() -> ExitCode {
             plugins::trials(),
             storage_drivers::trials(),
             more_disks::trials(),
+            disk_layers::trials(),
             clouds::trials(),
             rolling_upgrade::trials(),
             life::trials(),

@@ -134,3 +134,11 @@ pub fn lab_directory(lab: &str) -> Result<PathBuf> {
     let state = state.or_else(home).context("finding the lab's directory")?;
     Ok(state.join("slipway/labs").join(lab))
 }
+
+/// The directory with the sockets of the load balancer's QEMU.
+pub fn sockets(lab: &str) -> Result<PathBuf> {
+    let running: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(lab_directory(lab)?.join("running.json"))?)?;
+    Ok(PathBuf::from(running["run"].as_str().context("the lab has no directory for sockets")?)
+        .join("lb1/run"))
+}

@@ -2,13 +2,12 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use e2e::machine::Setup;
 use e2e::{cli, wait};
 use libtest_mimic::Trial;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::cluster::TIMEOUT;
 use crate::links::{described, link_with};
@@ -78,10 +77,7 @@ fn server() -> Result<()> {
     machine.fault(&["unplug", "0"])?;
     ensure!(link_with(&client, "lb1", "10.77.0.10/24")?["name"] == "bond-machines");
 
-    let running: Value =
-        serde_json::from_slice(&std::fs::read(network_boot::lab_directory(LAB)?.join("running.json"))?)?;
-    let run = Path::new(running["run"].as_str().context("the lab has no directory for sockets")?);
-    let agent = UnixStream::connect(run.join("lb1/run/guest-agent"))?;
+    let agent = UnixStream::connect(network_boot::sockets(LAB)?.join("guest-agent"))?;
     agent.set_read_timeout(Some(TIMEOUT))?;
     let send = |command: &str| writeln!(&agent, "{}", json!({ "execute": command }));
     let mut answers = BufReader::new(&agent).lines();

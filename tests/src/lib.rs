@@ -8,5 +8,6 @@ pub mod cluster;
 pub mod machine;
 pub mod scanner;
 pub mod snapshot_store;
+pub mod tang;
 pub mod terminal;
 pub mod wait;

@@ -185,6 +185,11 @@ impl Setup {
         self.boot_with(&[disk], &["--driver", "uml", "--boot", "disk"], TIMEOUT)
     }
 
+    /// Boots under User-mode Linux, with these options of `slipway lab up`.
+    pub fn boot_by_uml(&self, disks: &[&Path], options: &[&str]) -> Result<Machine<'_>> {
+        self.boot_with(disks, &[&["--driver", "uml"], options].concat(), TIMEOUT)
+    }
+
     fn boot_with(&self, disks: &[&Path], options: &[&str], timeout: Duration) -> Result<Machine<'_>> {
         let (cluster, images) = (text(&self.path("cluster")), text(&self.images));
         let mut args = vec!["lab", "up", &self.lab, "--only", NAME, "--no-wait"];

@@ -10,7 +10,7 @@ use nix::unistd::geteuid;
 use crate::run::{cargo, command, loud, target_dir};
 
 /// Programs that have another name than their package.
-const PACKAGES: [(&str, &str); 9] = [
+const PACKAGES: [(&str, &str); 10] = [
     ("e2fsck", "e2fsprogs"),
     (HELM, "kubernetes-helm"),
     ("mkfs.btrfs", "btrfs-progs"),
@@ -18,6 +18,7 @@ const PACKAGES: [(&str, &str); 9] = [
     ("mkfs.xfs", "xfsprogs"),
     ("nft", "nftables"),
     ("sfdisk", "fdisk"),
+    ("tang-show-keys", "tang"),
     ("unshare", "util-linux"),
     ("wipefs", "util-linux"),
 ];

@@ -91,7 +91,7 @@ pub(super) fn json_of(args: &[&str]) -> Result<Value> {
         .with_context(|| format!("parsing the output of slipway {}", args.join(" ")))
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
+pub(super) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or_default()
 }

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::run::{build_slipway_for_tests, loud, root, slipway};
 
 mod boot;
+mod disks;
 mod ha;
 mod images;
 mod kubeadm;
@@ -30,6 +31,8 @@ pub struct Args {
 enum What {
     /// Boot clusters of four and nine machines until a pod answers; also measure memory, sizes and builds
     Boot(boot::Args),
+    /// Compare boot times and etcd's commits on plain, encrypted and mirrored disks
+    Disks(disks::Args),
     /// Measure builds, sizes and boots of disk images, ISOs and network boot files, and builds by mkosi
     Images(images::Args),
     /// Break a highly available cluster in every way, and measure how long clients notice
@@ -44,6 +47,7 @@ pub fn run(args: &Args) -> Result<()> {
     build_slipway_for_tests()?;
     match &args.what {
         What::Boot(args) => boot::run(args),
+        What::Disks(args) => disks::run(args),
         What::Images(args) => images::run(args),
         What::Ha(args) => ha::run(args),
         What::Kubeadm(args) => kubeadm::run(args),

@@ -1,0 +1,81 @@
+//! A running cluster with a database gets encrypted disks.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use e2e::api::Client;
+use e2e::cluster::Cluster;
+use e2e::tang::Tang;
+use e2e::wait;
+use serde_json::json;
+
+use super::{blank, encrypted, reveals, secret_of, status};
+use crate::cluster::TIMEOUT;
+use crate::pod_image::Layer;
+use crate::upgrade::text;
+use crate::{life, postgres};
+
+const PLANTED: &str = "planted-7f3a9c41";
+
+pub fn test() -> Result<()> {
+    let (tang, work) = (Tang::start()?, tempfile::tempdir()?);
+    let [system, local, keys] = &["system", "local", "keys"].map(|name| work.path().join(name));
+    blank(system, 2).and_then(|()| blank(local, 1))?;
+    let plain = include_str!("../../../profiles/examples/single.toml").replace("metrics-server", "#")
+        + "volumes.local.size = '1 GiB'";
+    let [first, second] = [system, local].map(|disk| format!("--data-disk=s1={}", disk.display()));
+    let cluster = &Cluster::boot_with(&plain, &["--driver=uml", &first, &second, &tang.option()])?;
+    let client = &Client::admin(&cluster.files());
+    postgres::start(cluster)?;
+    Layer::of(&["e2e-files", "e2e-userland"])?.load(cluster, &[("shell:1", json!({}))])?;
+    // Deleted files count, too.
+    let sum = on_host(cluster, &format!(
+        "cd /proc/1/root/var; for it in a volumes/a; do echo {PLANTED} | dd of=$it conv=fsync status=none; done
+         dd if=/dev/urandom of=big bs=1M count=300 conv=fsync status=none; rm a volumes/a; sha256sum big"))?;
+    let key = secret_of(&cluster.files().join("machines/s1.slipway"))?;
+    let found = || anyhow::Ok([reveals(system, &key)?, reveals(system, PLANTED)?, reveals(local, PLANTED)?]);
+    ensure!(found()? == [true; 3]);
+
+    life::describe(cluster, &encrypted(&plain, &tang.setting()?))?;
+    ensure!(life::change(cluster, &["apply"])?.contains("reboot it"));
+    status(client, "the disks are plain until the next boot")?;
+    let cut = || cluster.power("kill", "s1").and_then(|()| cluster.power("start", "s1"));
+    for step in ["/state", "/var: ", "/var: ", "/var: ", "/var/volumes: "] {
+        let count = || anyhow::Ok(cluster.console("s1")?.matches(&format!("encrypting {step}")).count());
+        let before = cut().and_then(|()| count())?;
+        // The first line of cryptsetup comes before any work.
+        let lines = if step == "/state" { 1 } else { 2 };
+        wait::until(step, TIMEOUT, || {
+            ensure!(count()? >= before + lines, "{}", cluster.console("s1")?);
+            Ok(())
+        })?;
+    }
+    cut()?;
+    wait::until("the database is back", TIMEOUT, || postgres::has_its_row(cluster))?;
+    ensure!(on_host(cluster, "cd /proc/1/root/var; sha256sum big")? == sum);
+    ensure!(found()? == [false; 3]);
+
+    let advice = client.text(&["disk", "keys", &text(system), "--output", &text(keys)])?;
+    let options = String::from_iter(advice.split("--key-file").take(1).flat_map(|it| it.lines().last()));
+    for (label, expected) in [("slipway-state", key.as_str()), ("slipway-data", "slipway-trimmed")] {
+        let bytes =
+            String::from_iter(fs::read(keys.join(label))?.iter().map(|byte| format!("\\x{byte:02x}")));
+        on_host(cluster, &format!(
+            "printf '{bytes}' > /proc/1/root/run/key
+             nsenter --all --target 1 {options} --shared --key-file /run/key /dev/disk/by-partlabel/{label} old-{label}
+             grep -qzF -e '{expected}' /proc/1/root/dev/mapper/old-{label}"))?;
+    }
+    life::describe(cluster, &plain)?;
+    ensure!(
+        life::change(cluster, &["apply"]).is_err_and(|error| error.to_string().contains("cannot decrypt"))
+    );
+    Ok(())
+}
+
+fn on_host(cluster: &Cluster, script: &str) -> Result<String> {
+    let options = "run host --image=shell:1 --privileged --overrides={\"spec\":{\"hostPID\":true}} --command -- sleep 1d";
+    cluster.kubectl(&Vec::from_iter(options.split(' ')))?;
+    cluster.pod_ready("host", TIMEOUT)?;
+    let printed = cluster.kubectl(&["exec", "host", "--", "bash", "-ec", script])?;
+    cluster.kubectl(&["delete", "pod", "host", "--now"]).map(|_| printed)
+}

@@ -1,0 +1,110 @@
+//! A machine that an operator or a Tang server unlocks.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+use std::sync::atomic::Ordering;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use e2e::machine::Setup;
+use e2e::tang::Tang;
+use image_format::disk::{self, MARKER_AT, STATE};
+
+use super::{UP, apply, blank, causes, encrypted, restart, reveals, run, secret_of, status};
+use crate::upgrade::text;
+use crate::{bad_upgrade, links, site_tools};
+
+pub fn operator() -> Result<()> {
+    let mut setup = Setup::described("e2e-unlock", |demo| {
+        encrypted(&links::described(demo, "bond = 'active-backup'\nvlan = 10", "addressing = 'dhcp'"), "")
+    })?;
+    setup.build_disk_image(&[])?;
+    let (disk, client) = (&setup.disk_with_image("disk")?, &setup.client());
+    let machine = &setup.boot_from(disk)?;
+    let refuses = |words: &[&str], reason| {
+        let outcome = client.text(words);
+        ensure!(outcome.as_ref().is_err_and(|error| error.to_string().contains(reason)), "{outcome:?}");
+        Ok(())
+    };
+    status(client, "the config disk has secrets")?;
+    refuses(&["reset", "lb1", "--keep-data", "--force", "--yes"], "does not work with encrypted")?;
+
+    let forge_reset = || {
+        Ok(File::options()
+            .write(true)
+            .open(disk)?
+            .write_all_at(b"slipway resets this disk: keep-data\n", MARKER_AT)?)
+    };
+    let id = run(&setup, &["read", "/etc/machine-id"])?;
+    restart(machine, "locked: ", forge_reset)?;
+    status(client, "locked: it has no other key; run slipway unlock")?;
+    refuses(&["unlock", "--node=lb1"], "confirm with --yes")?;
+    ensure!(run(&setup, &["unlock", "--yes"])?.contains("lb1: unlocked"));
+    ensure!(run(&setup, &["unlock"])?.contains("lb1: not locked"));
+    run(&setup, &["upgrade", &text(&bad_upgrade::good(&setup)?)])?;
+    run(&setup, &["rollback", "--force"])?;
+    ensure!(run(&setup, &["read", "/etc/machine-id"])? == id);
+
+    restart(machine, "locked: ", || {
+        ensure!(
+            !reveals(disk, &secret_of(&setup.config())?)?,
+            "the disk has the machine's key in plain text"
+        );
+        let place = format!("offset={}", disk::start(&STATE));
+        site_tools::output(Command::new("mke2fs").args([
+            "-qF",
+            "-L",
+            STATE.name,
+            "-E",
+            &place,
+            &text(disk),
+            "64M",
+        ]))
+        .map(drop)
+    })?;
+    status(client, "locked: ")?;
+    refuses(&["unlock", "--node=lb1", "--yes"], "key does not fit slipway-state")
+}
+
+pub fn tang() -> Result<()> {
+    let tang = Tang::start()?;
+    let setting = tang.setting()?;
+    let setup = Setup::described("e2e-tang", |demo| encrypted(demo, &setting))?;
+    let (disk, client) = (&setup.blank_disk("disk")?, &setup.client());
+    let machine = &setup.boot_by_uml(&[disk], &[&tang.option()])?;
+    machine.wait_for_line(&[UP], 0)?;
+    for delay in [0, 100, 200, 400, 800, 1600] {
+        restart(machine, "encrypting its new disk", || blank(disk, 1))?;
+        sleep(Duration::from_millis(delay));
+        restart(machine, UP, || Ok(()))?;
+    }
+
+    tang.is_away.store(true, Ordering::Relaxed);
+    restart(machine, "locked: ", || Ok(()))?;
+    status(client, "locked: Tang server http://10.77.0.1")?;
+    causes(machine, UP, || Ok(tang.is_away.swap(false, Ordering::Relaxed)))?;
+
+    restart(machine, "it has lost or deleted the key", || tang.lose_keys())?;
+    run(&setup, &["unlock", "--yes"])?;
+    status(client, "the next boot may be locked")?;
+    causes(machine, "problem: the config disk", || apply(&setup, &setting, &tang.setting()?))?;
+    restart(machine, "unlocked by a Tang server", || Ok(()))
+}
+
+pub fn late_config() -> Result<()> {
+    let setup = Setup::described("e2e-late", |demo| encrypted(demo, ""))?;
+    let (disk, config) = (&setup.path("disk"), &setup.path("config"));
+    blank(disk, 1)?;
+    fs::copy(setup.config(), config)?;
+    setup.change_config("role = \"lb\"", "role = \"worker\"")?;
+    let machine = &setup.boot(Some(disk))?;
+    machine.wait_for_line(&["waiting for another config"], 0)?;
+    causes(machine, "the config needs an encrypted disk", || machine.restart_with_config(config))?;
+    restart(machine, UP, || {
+        ensure!(!reveals(disk, &secret_of(config)?)?, "the config was stored too early");
+        Ok(())
+    })?;
+    restart(machine, "locked: ", || Ok(()))
+}

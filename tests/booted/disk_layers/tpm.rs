@@ -1,0 +1,101 @@
+//! swtpm and OVMF with Secure Boot.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use e2e::cli;
+use e2e::machine::Setup;
+use image_format::disk::{self, ESP, SLOT_B};
+
+use super::{UP, causes, encrypted, restart, run, status};
+use crate::upgrade::text;
+use crate::{bad_upgrade, network_boot};
+
+const LAB: &str = "e2e-tpm";
+const UNLOCKED: &str = "unlocked by the TPM";
+/// The disks agent says this after it has sealed.
+const SEALED: &str = "problem: the config disk";
+
+pub fn test() -> Result<()> {
+    let mut setup = Setup::described(LAB, |demo| encrypted(demo, "tpm = true") + "kexec = true")?;
+    setup.build_signed_image()?;
+    let (update, other) = (bad_upgrade::good(&setup)?, setup.path("other"));
+    let key = text(&setup.path("keys/config.pub"));
+    cli::run(["build", "lb", "--artifact=disk", "--trust-key", &key, "--out", &text(&other)])?;
+    let (disk, client, [qemu, ovmf]) =
+        (&setup.disk_with_image("disk")?, &setup.client(), &with_more_options(&setup)?);
+    let machine = &setup.boot_by_firmware(&[disk], &["--boot=disk", "--tpm", "--secure-boot", qemu, ovmf])?;
+    machine.wait_for_line(&[UP], 0)?;
+    status(client, "the config disk")?;
+    ensure!(
+        !run(&setup, &["read", "/sys/class/tpm/tpm0/pcr-sha256/15"])?.contains(&"0".repeat(64)),
+        "pods could unseal"
+    );
+    causes(machine, UNLOCKED, || run(&setup, &["upgrade", &text(&update)]))?;
+    machine.wait_for_line(&["rebooting by the firmware: the TPM"], 0)?;
+
+    let files = network_boot::lab_directory(LAB)?.join("lb1");
+    let unlock = || {
+        status(client, "locked: TPM")
+            .and_then(|()| causes(machine, SEALED, || run(&setup, &["unlock", "--yes"])))
+    };
+    restart(machine, "TPM: it was cleared or replaced;", || Ok(fs::remove_dir_all(files.join("tpm"))?))?;
+    unlock()?;
+    causes(machine, UNLOCKED, || run(&setup, &["rollback", "--force"]))?;
+    restart(machine, "refuses this boot: Secure Boot or its keys have changed;", || {
+        change_keys(&files.join("uefi-variables.fd"))
+    })?;
+    unlock()?;
+
+    let options = |text: &str| Ok(fs::write(setup.path("options"), text)?);
+    restart(machine, "refuses this boot: the kernel's arguments have changed;", || {
+        options("-smbios type=11,value=io.systemd.stub.kernel-cmdline-extra=nokaslr")
+    })?;
+    restart(machine, UNLOCKED, || options(""))?;
+    restart(machine, "refuses this boot: this system did not come by an upgrade;", || {
+        plant(&other.join("lb/disk.raw"), disk)
+    })
+}
+
+/// Options of `slipway lab up` for a QEMU that also reads the file `options`.
+fn with_more_options(setup: &Setup) -> Result<[String; 2]> {
+    let (script, options) = (setup.path("qemu"), setup.path("options"));
+    fs::write(&options, "")?;
+    fs::write(
+        &script,
+        format!(
+            "#!/bin/sh\nexec {:?} --root {:?} lab qemu -- $(cat {options:?}) \"$@\"\n",
+            cli::path()?,
+            cli::root()
+        ),
+    )?;
+    fs::set_permissions(&script, Permissions::from_mode(0o755))?;
+    symlink("/bin/true", setup.path("qemu-img"))?;
+    let shared = cli::run(["lab", "qemu", "--", "-L", "help"])?;
+    Ok([
+        format!("--qemu={}", text(&script)),
+        format!("--ovmf={}/../OVMF", shared.lines().next().context("finding the firmware")?),
+    ])
+}
+
+/// Gives the lab's certificate another owner in one of the firmware's databases.
+fn change_keys(variables: &Path) -> Result<()> {
+    let mut bytes = fs::read(variables)?;
+    let owner = bytes
+        .windows(6)
+        .position(|it| it == [0x0d, 0x6f, 0x3c, 0x9b, 0xe2, 0xa4])
+        .context("finding the owner")?;
+    bytes[owner] ^= 1;
+    Ok(fs::write(variables, bytes)?)
+}
+
+/// Writes the boot partition and the slot of another signed image.
+fn plant(image: &Path, disk: &Path) -> Result<()> {
+    let (mut from, mut to, start) =
+        (File::open(image)?, File::options().write(true).open(disk)?, disk::start(&ESP));
+    from.seek(SeekFrom::Start(start)).and_then(|_| to.seek(SeekFrom::Start(start)))?;
+    Ok(io::copy(&mut from.take(disk::start(&SLOT_B) - start), &mut to).map(drop)?)
+}
