@@ -46,7 +46,7 @@ fn state(setup: &Setup) -> Result<Value> {
 }
 
 fn cut_rebuilds(machine: &Machine<'_>) -> Result<()> {
-    for line in [REBUILDING, "copying the system", REBUILDING] {
+    for line in ["copying the system", REBUILDING, REBUILDING] {
         restart(machine, line, || Ok(()))?;
     }
     restart(machine, WHOLE, || Ok(()))
@@ -80,7 +80,17 @@ pub fn stale() -> Result<()> {
     restart(machine, UP, || swap(second, shelf))?;
     status(client, "stays untouched; run slipway disk wipe")?;
     client.text(&["disk", "wipe", "lb1", "ubdb", "--yes"])?;
-    restart(machine, WHOLE, || Ok(()))
+    restart(machine, WHOLE, || Ok(()))?;
+
+    state(setup)?;
+    ensure!(
+        apply(setup, "mirror.", "# ").is_err_and(|error| error.to_string().contains("with one disk first"))
+    );
+    restart(machine, UP, || swap(second, shelf))?;
+    state(setup).and_then(|_| apply(setup, "# ", "# "))?;
+    restart(machine, UP, || swap(second, shelf))?;
+    state(setup)?;
+    client.text(&["disk", "wipe", "lb1", "ubdb", "--yes"]).map(drop)
 }
 
 pub fn replaced() -> Result<()> {
@@ -119,8 +129,9 @@ pub fn failure(firmware: &str) -> Result<()> {
     machine.wait_for_line(&[WHOLE], 0)?;
     state(setup)?;
     destroy_first_disk(lab)?;
-    // The system must then come from the disk again.
-    apply(setup, "[addons]", "[system]\nsysctls = { 'vm.drop_caches' = 3 }\n[addons]")?;
+    // No boot reads this file, so it is not in memory.
+    run(setup, &["read", "/usr/share/slipway/sbom.spdx.json"])?;
+    write(setup)?;
     status(&setup.client(), "the mirror has one disk: /dev/vda has failed")?;
     let before = state(setup)?;
     ensure!(machine.console()?.matches(UP).count() == 1, "the machine has rebooted");

@@ -178,6 +178,10 @@ impl HardwareArgs {
             Some(DiskBus::Ahci) => DiskDevice::Ahci,
         };
         disks.extend(own_disks.iter().skip(1).map(|path| further_disk(driver, path)));
+        if self.boot == Some(Medium::Disk) && matches!(boot, Boot::Firmware { .. }) {
+            // For a mirror. OVMF drops the boot entries of disks without an index.
+            disks.iter_mut().zip(0..).for_each(|(disk, index)| disk.boot_index = Some(index));
+        }
         if !self.boot.is_some_and(Medium::is_network) {
             disks.push(Disk::read_only(super::setup::CONFIG_DISK));
         }

@@ -93,14 +93,6 @@ pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
                 old.header.role, machine.role
             ));
         }
-        if old.system.disk_encryption.is_some() && plan.system.disk_encryption.is_none() {
-            found.push(format!("{name} cannot decrypt its disks: keep `disk-encryption`"));
-        }
-        if old.mirror.is_some() && machine.mirror.is_none() {
-            found.push(format!(
-                "{name} cannot give up its mirror without a reset: name a new disk in `mirror`"
-            ));
-        }
         for volume in VolumeName::ALL {
             if old.volumes.get(volume).is_some() != machine.volumes.get(volume).is_some() {
                 found.push(format!("{name} cannot move the volume {volume} from or to its first disk: remove the machine from cluster.toml, apply with --reset, and then add it again"));

@@ -9,10 +9,10 @@ use node_sys::mount;
 use super::early::Early;
 use super::encryption::unlock::unlock;
 use super::encryption::{self, Keys, convert};
-use super::record::{self, Record};
+use super::record::Record;
 use super::system_disks::SystemDisks;
 use super::volume::{DATA, STATE};
-use super::{StorageError, apply, device, find_partition, mirror, observe, prepare};
+use super::{StorageError, apply, find_partition, mirror, observe};
 use crate::config;
 
 /// PID 1 then starts the agent again.
@@ -20,7 +20,6 @@ const SHOW_ERROR: Duration = Duration::from_secs(60);
 
 /// Creates both file systems, with the layers of the machine's first config.
 pub(super) fn format(disk: &Path, early: &mut Early) -> Result<(), StorageError> {
-    record::clear(&mut prepare::open(disk)?.0).map_err(device("clearing the record of", disk))?;
     encryption::forget()?;
     if let Some(config) = config::new_config().filter(config::early::is_needed) {
         let mut record = Record { config: config::early::text(&config), ..Record::default() };

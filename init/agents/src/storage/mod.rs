@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use image_format::disk::{Guids, PARTITIONS};
+use machine_config::MachineConfig;
 use machine_config::service::{Table, TableError};
 use machine_config::volumes::VolumeName;
 use node_common::files::{self, FileError};
@@ -41,6 +42,7 @@ use node_sys::host;
 use early::Early;
 use partition::PartitionError;
 use prepare::Prepared;
+use system_disks::SystemDisks;
 
 pub(crate) use boot_arguments::read as boot_arguments;
 pub(crate) use prepare::{Disks, Progress};
@@ -114,6 +116,17 @@ pub fn run() -> Result<(), StorageError> {
     }
     make_directories(|path| path.starts_with("/state") || path.starts_with(VAR))?;
     machine_id::provision()
+}
+
+/// Fails if the machine's disks cannot follow the config `next`.
+pub(crate) fn check_change(now: &MachineConfig, next: &MachineConfig) -> Result<(), String> {
+    if next.system.disk_encryption.is_none() && Path::new(paths::DISK_SECRET).exists() {
+        return Err("the machine cannot decrypt its disks: keep `disk-encryption`".to_owned());
+    }
+    if next.mirror.is_none() && SystemDisks::load().is_ok_and(|disks| disks.paths().count() > 1) {
+        return Err("to give up `mirror`, boot the machine with one disk first".to_owned());
+    }
+    own_disk::check_change(&now.volumes, &next.volumes)
 }
 
 /// Of all volumes that a machine can have.

@@ -52,6 +52,10 @@ impl Record {
         places.iter().try_for_each(|place| write_at(disk, *place, &copy).and_then(|()| disk.sync()))
     }
 
+    pub(super) fn has_layers(&self) -> bool {
+        self.keys.is_some() || self.mirror.is_some()
+    }
+
     pub(crate) fn config(&self) -> Option<PlainConfig> {
         PlainConfig::parse(&self.config).ok()
     }

@@ -18,7 +18,7 @@ use node_sys::block;
 use super::content::{self, Content, Reset};
 use super::early::Early;
 use super::partition::{self, Disk, write_at};
-use super::record::Record;
+use super::record::{self, Record};
 use super::system_disks::SystemDisks;
 use super::{
     StorageError, device, find_partition, format, layers, mirror, observe, own_disk, prepare, volume, wipe,
@@ -27,7 +27,7 @@ use super::{
 /// Writes the order. The next boot carries it out.
 pub(crate) fn order(reset: Reset) -> Result<(), StorageError> {
     let disks = SystemDisks::load()?;
-    if reset.keep_data && disks.record.is_some() {
+    if reset.keep_data && disks.record.as_ref().is_some_and(Record::has_layers) {
         return Err(StorageError::Reset(
             "--keep-data does not work with encrypted or mirrored disks".to_owned(),
         ));
@@ -67,7 +67,7 @@ pub(super) fn begin(disk: &Path, options: Reset, early: &mut Early) -> Result<bo
     let mut others = id.map(|_| observe::list_disks()).unwrap_or_default();
     others.retain(|other| other.path != disk && mirror::id(&other.path) == id);
     // A thief can write the order, and would then give the machine his own config.
-    if options.keep_data && Record::load(disk)?.is_some() {
+    if options.keep_data && Record::load(disk)?.as_ref().is_some_and(Record::has_layers) {
         return others
             .iter()
             .map(|other| other.path.as_path())
@@ -76,9 +76,11 @@ pub(super) fn begin(disk: &Path, options: Reset, early: &mut Early) -> Result<bo
             .map(|()| false);
     }
     for other in &others {
+        // The order may be only on the other disk.
         order_on(disk, options)?;
         wipe::wipe(other)?;
     }
+    record::clear(&mut prepare::open(disk)?.0).map_err(device("clearing the record of", disk))?;
     let state = find_partition(disk, STATE.name)?;
     let mut file =
         fs::File::options().read(true).write(true).open(&state).map_err(device("opening", &state))?;

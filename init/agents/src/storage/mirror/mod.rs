@@ -2,26 +2,25 @@
 
 mod array;
 mod plan;
+mod survivor;
 
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use gptman::GPT;
-use image_format::disk::{self, DATA, META};
+use image_format::disk::{DATA, META};
 use node_common::disks;
-use node_sys::block;
 
 pub(crate) use self::array::mirror_root;
 pub(crate) use self::plan::Mirror;
 use self::plan::{Guid, Half, Plan};
-use super::choice::Disk;
+use self::survivor::Survivor;
 use super::content::Content;
 use super::early::{Early, OPENING};
-use super::partition::{self, Layout};
 use super::record::Record;
 use super::system_disks::{SystemDisks, Task};
-use super::{StorageError, device, find_partition, format, observe, partitioning, prepare, random_guids};
+use super::{StorageError, device, find_partition, format, observe, partitioning, prepare};
 use crate::health;
 use crate::update::replica;
 
@@ -96,7 +95,7 @@ fn attempt(
     all.sort_by_key(|(_, record)| std::cmp::Reverse(record.serial));
     let halves = Vec::from_iter(all.iter().map(|(half, _)| half.clone()));
     let newest = plan::newest(&halves).and_then(|newest| all.iter().find(|(half, _)| half == newest));
-    let Some((Half { mut mirror, .. }, mut record)) = newest.cloned() else { return ask(&all).map(Err) };
+    let Some((Half { mirror, .. }, record)) = newest.cloned() else { return ask(&all).map(Err) };
     let selectors =
         Vec::from_iter(record.config().into_iter().flat_map(|config| [config.disk, config.mirror]).flatten());
     let (member, source, partner) = match plan::plan(&mirror, &halves, &disks, &selectors) {
@@ -119,38 +118,23 @@ fn attempt(
         }
         Plan::One { member, source, partner } => (member, &source.path, partner),
     };
-    let other = member ^ 1;
-    let is_missing = mirror.members[other].is_some_and(|guid| halves.iter().all(|half| half.guid != guid));
-    if !is_late && (is_missing || partner.is_err()) {
+    let is_given_up = record.config().is_some_and(|config| config.mirror.is_none());
+    let is_missing =
+        mirror.members[member ^ 1].is_some_and(|guid| halves.iter().all(|half| half.guid != guid));
+    if !is_late && !is_given_up && (is_missing || partner.is_err()) {
         return Ok(Err("waiting for the second disk of its mirror".to_owned()));
     }
     catch_up(&[source])?;
-    found.paths = [None, None];
-    found.paths[member] = Some(source.clone());
-    let rebuild = |partner: &Disk| {
-        let (guid, bytes) = adopt(partner, source, mirror.data_bytes)?;
-        mirror.set_member(other, Some(guid));
-        record.mirror = Some(Mirror { data_bytes: bytes, ..mirror.clone() });
-        [source, &partner.path].into_iter().try_for_each(|disk| record.store(disk))?;
-        partition::finish(&mut prepare::open(&partner.path)?.0)
-            .map_err(device("removing the marker on", &partner.path))?;
-        let mut paths = [source.as_path(); 2];
-        paths[other] = &partner.path;
-        array::start(paths, Some(other), bytes).inspect(|_| found.paths[other] = Some(partner.path.clone()))
-    };
-    let devices = match partner.map_err(StorageError::Mirror).and_then(rebuild) {
-        Ok(devices) => devices,
-        Err(error) => {
-            found.problems.insert(Task::Mirror, format!("the mirror has one disk: {error}"));
-            array::stop()?;
-            mirror.set_member(other, None);
-            record.mirror = Some(mirror.clone());
-            record.store(source)?;
-            array::start_alone(source, mirror.data_bytes)?
-        }
-    };
-    found.record = Some(record);
-    Ok(Ok(devices))
+    let mut survivor = Survivor { disk: source, member, mirror, record };
+    if is_given_up {
+        survivor.mirror.data_bytes = format::size(&find_partition(source, DATA.name)?)?;
+    } else {
+        match partner.map_err(StorageError::Mirror).and_then(|partner| survivor.rebuild(partner, found)) {
+            Ok(devices) => return Ok(Ok(devices)),
+            Err(error) => found.problems.insert(Task::Mirror, format!("the mirror has one disk: {error}")),
+        };
+    }
+    survivor.run_alone(found).map(Ok)
 }
 
 /// Notes the question on each disk, and returns it.
@@ -190,32 +174,6 @@ fn catch_up(complete: &[&Path]) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Partitions a blank partner. Returns its GUID, and the size of DATA that fits both disks.
-fn adopt(partner: &Disk, source: &Path, needed: u64) -> Result<(Guid, u64), StorageError> {
-    let path = &partner.path;
-    let refusal =
-        |why: &str| StorageError::Mirror(format!("{} {why} than {}", path.display(), source.display()));
-    if partner.content != Content::Slipway {
-        let ((mut file, size, sector_size), guids) = (prepare::open(path)?, random_guids()?);
-        if sector_size != prepare::open(source)?.2 {
-            return Err(refusal("has other sectors"));
-        }
-        let table = disk::table(&mut file, sector_size, &guids).ok();
-        let sectors =
-            table.and_then(|table| table.iter().filter(|(_, entry)| entry.is_used()).last()?.1.size().ok());
-        if sectors.unwrap_or(0).saturating_mul(sector_size) < needed {
-            return Err(refusal("is smaller"));
-        }
-        partition::partition(&mut file, size, sector_size, Layout::Bootable, &guids)
-            .map_err(partitioning(path))?;
-        super::boot_arguments::copy(source, &mut file).map_err(device("writing to", path))?;
-        block::reread_partitions(&file).map_err(device("re-reading the partitions of", path))?;
-    }
-    let size = |disk| format::size(&find_partition(disk, DATA.name)?);
-    let bytes = size(path)?.min(size(source)?);
-    if bytes < needed { Err(refusal("is smaller")) } else { Ok((guid(path)?, bytes)) }
-}
-
 fn guid(path: &Path) -> Result<Guid, StorageError> {
     let (mut disk, _, sector_size) = prepare::open(path)?;
     Ok(GPT::read_from(&mut disk, sector_size)
@@ -238,7 +196,9 @@ pub(crate) fn watch(disks: &mut SystemDisks) -> Result<Option<String>, StorageEr
             (!is_dropped).then(|| "no disk of the mirror is whole: save the machine's data".to_owned())
         );
     }
+    // A member with an old system would pass it on to the other one.
     if copied.is_none()
+        && !disks.problems.contains_key(&Task::CopySystem)
         && let Some(mirror) = disks.record.as_mut().and_then(|record| record.mirror.as_mut())
     {
         mirror.finish_rebuild();

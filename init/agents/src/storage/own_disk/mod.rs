@@ -133,7 +133,7 @@ fn create(
 }
 
 /// Fails if `next` selects another disk for a volume that still has its own. A later boot without it would start empty.
-pub(crate) fn check_change(now: &Volumes, next: &Volumes) -> Result<(), String> {
+pub(super) fn check_change(now: &Volumes, next: &Volumes) -> Result<(), String> {
     for name in VolumeName::ALL {
         let Some(selector) = next.get(name).filter(|selector| now.get(name) != Some(selector)) else {
             continue;
