@@ -32,6 +32,7 @@ jobs:
           - firmware
           - inspect
           - install
+          - kernel-modules
           - kexec
           - lifecycle
           - lost-nodes

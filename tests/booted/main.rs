@@ -20,6 +20,7 @@ mod fixed_mirror;
 mod ha;
 mod inspect;
 mod integrity;
+mod kernel_modules;
 mod kexec;
 mod known_settings;
 mod life;
@@ -72,6 +73,7 @@ fn main() -> ExitCode {
             vec![integrity::on_qemu(), plugins::on_qemu(), more_disks::on_qemu()],
             bad_upgrade::on_qemu(),
             disk_layers::on_qemu(),
+            kernel_modules::on_qemu(),
             kexec::trials(),
             single::trials(),
             machines::trials(),
@@ -103,6 +105,7 @@ fn main() -> ExitCode {
             web::trials(),
             ha::trials(),
             lost_nodes::trials(),
+            kernel_modules::trials(),
             pools::trials(),
             plugins::trials(),
             storage_drivers::trials(),

@@ -19,7 +19,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const ALL: &[&str] = &["./..."];
 
 /// Each directory with Go code, the component whose flags it is compiled with, and its packages.
-const MODULES: [(&str, &str, &[&str]); 12] = [
+const MODULES: [(&str, &str, &[&str]); 13] = [
     ("kubernetes", "kubernetes-server", ALL),
     ("addons", "addons", ALL),
     ("containerd", "image-seed", ALL),
@@ -27,6 +27,7 @@ const MODULES: [(&str, &str, &[&str]); 12] = [
     ("etcd", "etcd", ALL),
     ("flannel", "flannel", ALL),
     ("http-echo", "http-echo", ALL),
+    ("nvidia-ctk", "nvidia-ctk", ALL),
     ("tpm-seal", "tpm-seal", ALL),
     ("linearizable", "linearizable", ALL),
     ("volumes", "volumes", ALL),

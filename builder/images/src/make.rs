@@ -15,11 +15,11 @@ use crate::emit::{self, BootFiles, BootTools, Kernel, Medium, Release, RoleImage
 use crate::fetch::{self, Sources};
 use crate::host::{self, Work};
 use crate::profile::{Component, ComponentName, Profiles, Source};
-use crate::recipe::linux_image;
+use crate::recipe::{linux_image, modules};
 use crate::sbom;
 
 /// The component that real machines boot.
-const KERNEL: &str = "kernel";
+pub(crate) const KERNEL: &str = "kernel";
 
 /// What to make, and with which keys.
 #[derive(Debug, Clone)]
@@ -61,6 +61,11 @@ impl Order {
     /// Fails with all that keeps this computer from making the order. Returns the components that the store lacks.
     pub fn check<'a>(&self, build: &'a BuildContext) -> Result<Vec<&'a Component>> {
         let components = &self.all_components(&build.profiles)?;
+        for name in compose::needs(&self.roles, &build.profiles)? {
+            if let Source::Modules(_) = build.profiles.component(&name)?.source {
+                modules::key(&self.signatures, &name)?;
+            }
+        }
         host::check(
             build,
             Work { components, roles: &self.roles, out: &self.out, runs_tools: !self.media.is_empty() },
@@ -107,7 +112,7 @@ pub fn make(build: &Arc<BuildContext>, order: &Order, report: &dyn Fn(Made<'_>))
     };
     for role in &order.roles {
         let directory = order.out.join(role);
-        let (rootfs, image) = make_image(build, role, &built, &order.trusted, &directory)?;
+        let (rootfs, image) = make_image(build, role, &built, order, &directory)?;
         let media = match &boot {
             Some(boot) => make_media(build, order, boot, (&rootfs, &image), &directory)
                 .with_context(|| format!("making media of role {role}"))?,
@@ -122,13 +127,15 @@ fn make_image(
     build: &BuildContext,
     role: &str,
     built: &BTreeMap<ComponentName, Built>,
-    trusted: &[TrustedKey],
+    order: &Order,
     directory: &Path,
 ) -> Result<(Rootfs, RoleImage)> {
     let BuildContext { profiles, lock, store, progress, .. } = build;
     let making = || format!("making the image of role {role}");
     let task = progress.task("image", role, Amount::Unknown);
-    let rootfs = compose::compose(profiles.role(role)?, profiles, lock, built, trusted)?;
+    let signed =
+        modules::signed(build, profiles.role(role)?, built, &order.signatures).with_context(making)?;
+    let rootfs = compose::compose(profiles.role(role)?, profiles, lock, built, &order.trusted, signed)?;
     let image = emit::role(store, &rootfs, &|text| task.message(text)).with_context(making)?;
     emit::publish(&image.files, directory).with_context(making)?;
     task.finish(if image.from_store { Outcome::FromStore } else { Outcome::Done(String::new()) });

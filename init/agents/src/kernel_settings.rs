@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use machine_config::system::System;
-use modules::Modules;
+use modules::{ModuleError, Modules};
 use node_common::notify::Notifier;
 use node_common::paths;
 
@@ -25,7 +25,9 @@ pub fn run() -> Result<(), MachineError> {
     let lists =
         fs::read_dir(EXTENSIONS).into_iter().flatten().flatten().flat_map(|it| fs::read_to_string(it.path()));
     let of_extensions = lists.flat_map(|list| Vec::from_iter(list.lines().map(str::to_owned)));
-    let mut lasting = load_modules(&Vec::from_iter(of_extensions.chain(system.kernel_modules.clone())));
+    // All machines of a role get its extensions, also those without the hardware.
+    let mut lasting = load_modules(&Vec::from_iter(of_extensions), ModuleError::is_harmless);
+    lasting.extend(load_modules(&system.kernel_modules, |_| false));
     let cmdline = fs::read_to_string("/proc/cmdline").unwrap_or_default();
     lasting.extend(missing_in_image(&system, &cmdline, |name| Path::new(EXTENSIONS).join(name).exists()));
     let sysctls = Sysctls { kernel: Path::new("/proc/sys"), originals: Path::new(paths::OWN_SYSCTLS) };
@@ -49,14 +51,15 @@ pub fn run() -> Result<(), MachineError> {
     }
 }
 
-fn load_modules(names: &[String]) -> Vec<String> {
+fn load_modules(names: &[String], is_expected: fn(&ModuleError) -> bool) -> Vec<String> {
     if names.is_empty() {
         return Vec::new();
     }
     match Modules::open() {
         Ok(Some(modules)) => {
             let missing = names.iter().filter(|name| !modules.is_built_in(name));
-            missing.filter_map(|name| Some(modules.load(name).err()?.to_string())).collect()
+            let errors = missing.filter_map(|name| modules.load(name).err());
+            errors.filter(|error| !is_expected(error)).map(|error| error.to_string()).collect()
         }
         // User-mode Linux.
         Ok(None) => Vec::new(),

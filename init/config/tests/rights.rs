@@ -48,12 +48,14 @@ fn services_that_run_as_root_are_listed_with_a_reason() {
         "lvm",
         "multipathd",
         "node-volumes",
+        "nvidia-cdi",
         "open-vm-tools",
         "qemu-guest-agent",
         "storage",
         "udev",
         "udev-trigger",
         "update",
+        "zfs-import",
     ];
     assert_eq!(names(&table().units, |unit| unit.user.is_none()), root);
     for (name, spec) in specs() {
@@ -80,7 +82,7 @@ fn only_services_that_run_containers_run_without_a_sandbox() {
     let sandboxed = |unit: &Unit| !unit.sandbox.privileged;
     assert_eq!(
         names(units, |unit| sandboxed(unit) && !unit.sandbox.private_tmp),
-        ["disks", "etcd-volume", "iscsid", "node-volumes", "storage"]
+        ["disks", "etcd-volume", "iscsid", "node-volumes", "storage", "zfs-import"]
     );
     let calls = |calls| move |unit: &Unit| unit.sandbox.system_calls.contains(&calls);
     assert_eq!(names(units, calls(SystemCalls::Clock)), ["clock"]);
@@ -88,7 +90,7 @@ fn only_services_that_run_containers_run_without_a_sandbox() {
     assert_eq!(names(units, calls(SystemCalls::Modules)), ["devices", "kernel-settings"]);
     assert_eq!(
         names(units, calls(SystemCalls::Mounts)),
-        ["etcd-volume", "install", "node-volumes", "storage"]
+        ["etcd-volume", "install", "node-volumes", "storage", "zfs-import"]
     );
 }
 

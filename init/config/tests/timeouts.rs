@@ -8,7 +8,7 @@ use std::path::Path;
 use machine_config::service::{ServiceSpec, Table, layout};
 
 /// Services without a start timeout, and what they may wait for.
-const WITHOUT_TIMEOUT: [(&str, &str); 17] = [
+const WITHOUT_TIMEOUT: [(&str, &str); 19] = [
     ("clock", "a time server"),
     ("cluster", "the API server"),
     ("config", "a config disk"),
@@ -21,11 +21,13 @@ const WITHOUT_TIMEOUT: [(&str, &str); 17] = [
     ("kube-apiserver", "etcd"),
     ("member", "an operator, or room in its pool"),
     ("node-volumes", "a disk, or its repair"),
+    ("nvidia-cdi", "many GPUs"),
     ("storage", "a disk, or its repair"),
     ("wait-api", "the API server"),
     ("wait-etcd", "etcd"),
     ("wait-identity", "the signer of the kubelet's certificate"),
     ("wait-turn", "the controllers"),
+    ("zfs-import", "a large pool"),
 ];
 
 fn table() -> Table {

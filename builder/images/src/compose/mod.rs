@@ -8,7 +8,7 @@ mod services;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result};
-use image_format::manifest::{Manifest, Merged};
+use image_format::manifest::{ImagePath, Manifest, Merged};
 use image_format::oci;
 
 use crate::build::Built;
@@ -40,7 +40,7 @@ pub struct Rootfs {
     /// As SPDX. The tree has the same text.
     pub sbom: String,
     /// The Debian package of each file that has one.
-    pub packages: BTreeMap<image_format::manifest::ImagePath, String>,
+    pub packages: BTreeMap<ImagePath, String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -64,12 +64,14 @@ pub fn needs(roles: &[String], profiles: &Profiles) -> Result<BTreeSet<Component
     Ok(needed)
 }
 
+/// `replaced` has other contents for files of components.
 pub fn compose(
     role: &Role,
     profiles: &Profiles,
     lock: &Lock,
     built: &BTreeMap<ComponentName, Built>,
     trusted: &[TrustedKey],
+    mut replaced: BTreeMap<ImagePath, Vec<u8>>,
 ) -> Result<Rootfs> {
     let composing = || format!("composing role {}", role.name);
     let mut tree = Merged::new();
@@ -78,7 +80,11 @@ pub fn compose(
     let mut initramfs = Manifest::new();
     for name in &role.components {
         let built = finished(built, name)?;
-        let part = stored(built);
+        let mut part = stored(built);
+        for (path, node) in std::mem::take(&mut part.manifest).iter() {
+            let new = replaced.remove(path).map(|bytes| part.contents.add_bytes(bytes, node.mode));
+            part.manifest.insert(path.clone(), new.unwrap_or_else(|| node.clone()))?;
+        }
         for (path, node) in part.manifest.iter() {
             if let Some(path) = path.as_str().strip_prefix(INITRAMFS).filter(|path| path.starts_with('/')) {
                 initramfs.insert(path.parse()?, node.clone()).with_context(composing)?;

@@ -58,7 +58,7 @@ impl Fixture {
 
     fn compose(&self) -> Result<Rootfs> {
         let profiles = Profiles::load(self.directory.path())?;
-        compose(&profiles.roles["worker"], &profiles, &lock(), &self.built, &[])
+        compose(&profiles.roles["worker"], &profiles, &lock(), &self.built, &[], BTreeMap::new())
     }
 }
 

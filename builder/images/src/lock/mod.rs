@@ -253,6 +253,7 @@ pub fn component_inputs(component: &Component) -> Result<Option<Digest>> {
         Source::LinuxImage(image) => {
             packages_key(&image.suite, &image.other_packages()).field("kernel", &image.package)
         }
+        Source::Modules(modules) => packages_key(&Suite::default(), &modules.packages),
         Source::Go(_) => {
             let mut key = KeyHasher::new("lock go 1");
             for (file, path) in component.go_files().into_iter().flatten() {

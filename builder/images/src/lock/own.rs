@@ -153,6 +153,7 @@ impl Renewal<'_> {
         let mut archive =
             Archive::open(profiles, Some(before.clone()), store, options.mirror.find()?, progress)?;
         self.keys.iter().try_for_each(|key| archive.trust(key))?;
+        archive.add_areas_of(components.iter().copied());
         let (universe, read) = archive.read(components.iter().copied().filter_map(suite_of).collect())?;
         let sets = lock.components.iter().map(|(name, set)| Ok((name.clone(), lock.resolution(set)?)));
         let mut sets: BTreeMap<_, _> = sets.collect::<Result<_>>()?;

@@ -37,7 +37,9 @@ pub fn renew(
     servers: Servers,
     progress: &Progress,
 ) -> anyhow::Result<Renewed> {
-    let archive = Archive::open(profiles, Lock::load(&profiles.lock_path()).ok(), store, servers, progress)?;
+    let mut archive =
+        Archive::open(profiles, Lock::load(&profiles.lock_path()).ok(), store, servers, progress)?;
+    archive.add_areas_of(profiles.components.values());
     let (universe, suites) = archive.read(suites_of(profiles))?;
     let mut tools = BTreeMap::new();
     for set in profiles.tools.values() {
@@ -78,6 +80,22 @@ pub(super) fn resolve(universe: &Universe, component: &Component) -> anyhow::Res
             let others = others.iter().map(|name| universe.package(&image.suite, name));
             [kernel].into_iter().chain(others).map(|found| Ok(found?.package.clone())).collect()
         }
+        Source::Modules(modules) => {
+            let suite = Suite::default();
+            let image = &universe.linux_image(&suite, "linux-image-amd64")?.package.name;
+            let version = image.trim_start_matches("linux-image-").trim_end_matches("-amd64");
+            let of_kernel = [
+                image.clone(),
+                format!("linux-headers-{version}-amd64"),
+                format!("linux-headers-{version}-common"),
+                format!("linux-kbuild-{version}"),
+            ];
+            of_kernel
+                .iter()
+                .chain(&modules.packages)
+                .map(|name| Ok(universe.package(&suite, name)?.package.clone()))
+                .collect()
+        }
         _ => Ok(BTreeSet::new()),
     }
 }
@@ -87,6 +105,7 @@ pub(super) fn suite_of(component: &Component) -> Option<Suite> {
         Source::Deb(deb) => Some(deb.suite.clone()),
         Source::Kernel(kernel) => Some(kernel.suite.clone()),
         Source::LinuxImage(image) => Some(image.suite.clone()),
+        Source::Modules(_) => Some(Suite::default()),
         _ => None,
     }
 }
@@ -104,6 +123,8 @@ pub(super) struct Archive<'a> {
     keys: Vec<SignedPublicKey>,
     previous: Option<Lock>,
     store: &'a Store,
+    /// Only for kernel modules, because many mirrors of one's own lack these areas.
+    more_areas: &'static [&'static str],
 }
 
 impl<'a> Archive<'a> {
@@ -118,7 +139,22 @@ impl<'a> Archive<'a> {
         progress.note(&format!("Debian packages from {servers}"));
         let now = Timestamp::from_second(Timestamp::now().as_second())?;
         let keys = release::load_keys(&profiles.keys_directory())?;
-        Ok(Self { progress, servers, now, downloader: Downloader::new(store)?, keys, previous, store })
+        Ok(Self {
+            progress,
+            servers,
+            now,
+            downloader: Downloader::new(store)?,
+            keys,
+            previous,
+            store,
+            more_areas: &[],
+        })
+    }
+
+    pub(super) fn add_areas_of<'c>(&mut self, mut components: impl Iterator<Item = &'c Component>) {
+        if components.any(|component| matches!(component.source, Source::Modules(_))) {
+            self.more_areas = &["contrib", "non-free"];
+        }
     }
 
     pub(super) fn trust(&mut self, key: &Path) -> anyhow::Result<()> {
@@ -156,7 +192,7 @@ impl<'a> Archive<'a> {
             release.refuse_older_than(&locked.date)?;
         }
         let mut candidates = Vec::new();
-        for area in AREAS {
+        for &area in AREAS.iter().chain(self.more_areas) {
             let list = release.file(&format!("{area}/binary-amd64/Packages.xz"));
             // Archives of one's own often have only `main`.
             if area != "main" && list.is_err() {

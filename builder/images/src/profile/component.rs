@@ -33,6 +33,8 @@ pub enum Source {
     Kernel(KernelSource),
     /// A kernel of Debian, with its modules.
     LinuxImage(LinuxImageSource),
+    /// Kernel modules of an extension.
+    Modules(ModulesSource),
     /// A program of this workspace.
     Cargo(CargoSource),
     /// Directories, links and small files defined in the profile.
@@ -185,6 +187,16 @@ impl LinuxImageSource {
     pub fn other_packages(&self) -> Vec<String> {
         self.firmware.iter().chain(&self.microcode).cloned().collect()
     }
+}
+
+/// `[modules]` of an extension
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct ModulesSource {
+    /// Packages with sources. Their dependencies are not locked.
+    pub packages: Vec<String>,
+    /// Commands for bash.
+    pub build: String,
 }
 
 /// `[cargo]`

@@ -9,16 +9,18 @@ use machine_config::Part;
 use machine_config::service::ServiceSpec;
 use serde::Deserialize;
 
-use super::component::{DebSource, FilesSource};
+use super::component::{DebSource, FilesSource, ModulesSource};
 use super::role::add;
 use super::{Component, ComponentName, ProfileError, Profiles, Source, parse};
 
 /// The extensions of this repository, for commands that run elsewhere.
-const SHIPPED: [(&str, &str); 4] = [
+const SHIPPED: [(&str, &str); 6] = [
     ("multipath", include_str!("../../../../profiles/extensions/multipath.toml")),
+    ("nvidia", include_str!("../../../../profiles/extensions/nvidia.toml")),
     ("open-vm-tools", include_str!("../../../../profiles/extensions/open-vm-tools.toml")),
     ("qemu-guest-agent", include_str!("../../../../profiles/extensions/qemu-guest-agent.toml")),
     ("storage", include_str!("../../../../profiles/extensions/storage.toml")),
+    ("zfs", include_str!("../../../../profiles/extensions/zfs.toml")),
 ];
 
 pub type Extensions = BTreeMap<String, Extension>;
@@ -50,6 +52,7 @@ struct RawExtension {
     services: Vec<String>,
     deb: Option<DebSource>,
     files: Option<FilesSource>,
+    modules: Option<ModulesSource>,
     #[serde(default)]
     service: Vec<ServiceSpec>,
 }
@@ -65,9 +68,11 @@ impl Extension {
         };
         let name = checked(&path.file_stem().unwrap_or_default().to_string_lossy())?.to_string();
         let mut defined_components = Vec::new();
-        for (kind, source) in
-            [("packages", raw.deb.map(Source::Deb)), ("files", raw.files.map(Source::Files))]
-        {
+        for (kind, source) in [
+            ("packages", raw.deb.map(Source::Deb)),
+            ("files", raw.files.map(Source::Files)),
+            ("modules", raw.modules.map(Source::Modules)),
+        ] {
             let Some(source) = source else { continue };
             defined_components.push(Component {
                 name: checked(&format!("{name}-{kind}"))?,
@@ -75,7 +80,7 @@ impl Extension {
                 description: raw.description.clone(),
                 version: None,
                 license: raw.license.clone().unwrap_or_else(|| "NOASSERTION".to_owned()),
-                cpu_seconds: 0,
+                cpu_seconds: if matches!(source, Source::Modules(_)) { 500 } else { 0 },
                 source,
             });
         }
@@ -89,6 +94,11 @@ impl Extension {
     #[must_use]
     pub fn is_for(&self, parts: &BTreeSet<Part>) -> bool {
         self.parts.is_empty() || !self.parts.is_disjoint(parts)
+    }
+
+    #[must_use]
+    pub fn compiles_modules(&self) -> bool {
+        self.defined_components.iter().any(|component| matches!(component.source, Source::Modules(_)))
     }
 
     /// The files that it copies into images, relative to its own.
@@ -166,6 +176,12 @@ mod tests {
         let (mut profiles, shipped) = (profiles(), shipped().unwrap());
         assert!(profiles.extensions.keys().eq(shipped.keys()));
         assert!(profiles.roles["worker"].optional_components().is_empty());
+        assert!(
+            profiles
+                .optional_components()
+                .all(|name| ["zfs", "nvidia"].iter().all(|it| !name.as_str().starts_with(it))),
+            "they are in no release"
+        );
         shipped.values().for_each(|extension| profiles.extend_roles(extension));
         assert!(profiles.roles["worker"].optional_components().iter().eq(shipped.keys()));
         assert!(profiles.roles["lb"].optional_components().iter().eq(["open-vm-tools", "qemu-guest-agent"]));

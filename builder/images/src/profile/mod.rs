@@ -138,9 +138,13 @@ impl Profiles {
         known.with_context(|| format!("there is no component {name} in profiles/components"))
     }
 
-    /// The components that extensions can add to images.
+    /// The components that extensions can add to images. Kernel modules have licences of their own, so they count only if a role has them.
     pub fn optional_components(&self) -> impl Iterator<Item = &ComponentName> {
-        self.extensions.values().flat_map(|extension| &extension.components)
+        let is_used = |name| self.roles.values().any(|role| role.extensions.contains_key(name));
+        self.extensions
+            .values()
+            .filter(move |it| !it.compiles_modules() || is_used(&it.name))
+            .flat_map(|extension| &extension.components)
     }
 
     pub fn role(&self, name: &str) -> anyhow::Result<&Role> {

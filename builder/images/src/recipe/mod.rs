@@ -17,6 +17,7 @@ pub mod files;
 pub mod go;
 pub mod kernel;
 pub mod linux_image;
+pub mod modules;
 pub mod sources;
 
 /// Tool set with compilers, linker and kernel build tools.
@@ -33,7 +34,7 @@ pub struct Job {
 #[must_use]
 pub fn tool_set(source: &Source) -> Option<&'static str> {
     match source {
-        Source::Kernel(_) | Source::LinuxImage(_) | Source::Cargo(_) => Some(CC),
+        Source::Kernel(_) | Source::LinuxImage(_) | Source::Modules(_) | Source::Cargo(_) => Some(CC),
         Source::Go(go) => go.cgo.then_some(CC),
         Source::Deb(_) | Source::Files(_) | Source::Image(_) => None,
     }
@@ -45,6 +46,7 @@ pub fn inputs(context: &BuildContext, component: &Component) -> Result<Inputs> {
         Source::Deb(source) => deb::inputs(context, component, source),
         Source::Kernel(source) => kernel::inputs(context, component, source),
         Source::LinuxImage(source) => linux_image::inputs(context, component, source),
+        Source::Modules(source) => modules::inputs(context, component, source),
         Source::Cargo(source) => cargo::inputs(context, source),
         Source::Files(source) => files::inputs(component, source),
         Source::Image(_) => not_built_alone(component),
@@ -57,6 +59,7 @@ pub fn build(context: &BuildContext, component: &Component, job: &Job) -> Result
         Source::Deb(source) => deb::build(context, component, source),
         Source::Kernel(source) => kernel::build(context, component, source, job),
         Source::LinuxImage(source) => linux_image::build(context, component, source, job),
+        Source::Modules(source) => modules::build(context, component, source, job),
         Source::Cargo(source) => cargo::build(context, source, job),
         Source::Files(source) => files::build(component, source),
         Source::Image(_) => not_built_alone(component),

@@ -153,7 +153,7 @@ fn add_component(
     let mut package = Package::new(spdx::id("component", name), name, version);
     package.license_declared.clone_from(&component.license);
     match &component.source {
-        Source::Deb(_) | Source::LinuxImage(_) => {
+        Source::Deb(_) | Source::LinuxImage(_) | Source::Modules(_) => {
             // Versions are those of the packages.
             package.version_info = spdx::NO_ASSERTION.to_owned();
             let id = found.add(container, package);

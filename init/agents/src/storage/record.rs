@@ -72,12 +72,14 @@ pub(super) fn clear(disk: &mut impl Disk) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt as _;
+
     use super::super::power_cuts::{self, Recorder};
     use super::*;
 
     #[test]
     fn a_power_cut_leaves_the_old_or_the_new_record_also_after_a_torn_copy() {
-        let [old, new] = ["a", "b"].map(|text| Record { config: text.repeat(9000), ..Record::default() });
+        let [old, new] = ["a", "b"].map(|text| Record { config: text.repeat(100_000), ..Record::default() });
         for torn in PLACES.into_iter().chain([0]) {
             let start = || {
                 let mut disk = tempfile::tempfile().unwrap();
@@ -88,15 +90,20 @@ mod tests {
             };
             let mut recorder = Recorder::new(start());
             new.write(&mut recorder).unwrap();
-            power_cuts::check(
-                "writing the record",
-                &recorder.log(),
-                &start,
-                &|disk| match Record::read(disk) {
-                    Ok(Some(found)) if found == old || found == new => Ok(()),
-                    other => Err(format!("{other:?}")),
-                },
-            );
+            // Stands for the next step, which relies on both copies.
+            write_at(&mut recorder, 0, &[1]).unwrap();
+            power_cuts::check("writing the record", &recorder.log(), &start, &|disk| {
+                let [front, first, second] = [0, PLACES[0], PLACES[1]].map(|at| {
+                    let mut bytes = vec![0; COPY_BYTES];
+                    disk.read_exact_at(&mut bytes, at).unwrap();
+                    bytes
+                });
+                match Record::read(disk) {
+                    Ok(Some(found)) if found == new && first == second => Ok(()),
+                    Ok(Some(found)) if front[0] == 0 && (found == old || found == new) => Ok(()),
+                    _ => Err("a copy is missing".to_owned()),
+                }
+            });
         }
     }
 }
