@@ -8,11 +8,15 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use e2e::api::Client;
+use e2e::cluster::Cluster;
 use e2e::machine::Setup;
 use e2e::tang::Tang;
 use image_format::disk::{self, MARKER_AT, STATE};
 
 use super::{UP, apply, blank, causes, encrypted, restart, reveals, run, secret_of, status};
+use crate::cluster::{TIMEOUT, rebooted};
+use crate::pools;
 use crate::upgrade::text;
 use crate::{bad_upgrade, links, site_tools};
 
@@ -107,4 +111,16 @@ pub fn late_config() -> Result<()> {
         Ok(())
     })?;
     restart(machine, "locked: ", || Ok(()))
+}
+
+pub fn member() -> Result<()> {
+    let cluster = &Cluster::boot(&encrypted(include_str!("../../../profiles/examples/pool.toml"), ""))?;
+    pools::resize(cluster, &["1"])?;
+    let ([name], client) = (pools::members(cluster)?, &Client::admin(&cluster.files()));
+    let before = cluster.node_ready(&name, TIMEOUT)?;
+    cluster.power("kill", "web-1")?;
+    cluster.power("start", "web-1")?;
+    status(client, "locked: ")?;
+    client.text(&["unlock", "--yes", "--node", &name])?;
+    rebooted(cluster, &before).map(drop)
 }

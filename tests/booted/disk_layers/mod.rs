@@ -30,6 +30,7 @@ pub fn trials() -> Vec<Trial> {
         alone("encryption::tang_unlocks_after_power_cuts_an_outage_and_new_keys", encryption::tang),
         alone("encryption::a_late_config_never_lies_on_a_plain_disk", encryption::late_config),
         alone("encryption::a_cluster_converts_through_power_cuts_and_cryptsetup_opens_it", conversion::test),
+        alone("encryption::a_member_of_a_pool_is_unlocked_by_its_name", encryption::member),
         alone("mirror::a_stale_disk_never_wins", mirror::stale),
         alone("mirror::an_encrypted_one_gets_a_new_disk_and_is_reset", mirror::replaced),
     ]
@@ -38,6 +39,8 @@ pub fn trials() -> Vec<Trial> {
 pub fn on_qemu() -> Vec<Trial> {
     vec![
         alone("encryption::the_tpm_unlocks_only_the_machines_own_systems", tpm::test),
+        alone("encryption::a_stick_installs_a_mirror_that_the_tpm_unlocks", || tpm::installation("usb")),
+        alone("encryption::pxe_installs_a_mirror_that_the_tpm_unlocks", || tpm::installation("pxe")),
         alone("mirror::uefi_runs_on_and_boots_without_the_first_disk", || mirror::failure("uefi")),
         alone("mirror::bios_runs_on_and_boots_without_the_first_disk", || mirror::failure("bios")),
     ]

@@ -10,9 +10,9 @@ use e2e::cli;
 use e2e::machine::Setup;
 use image_format::disk::{self, ESP, SLOT_B};
 
-use super::{UP, causes, encrypted, restart, run, status};
+use super::{UP, blank, causes, encrypted, resize, restart, run, status};
 use crate::upgrade::text;
-use crate::{bad_upgrade, network_boot};
+use crate::{bad_upgrade, links, network_boot};
 
 const LAB: &str = "e2e-tpm";
 const UNLOCKED: &str = "unlocked by the TPM";
@@ -58,6 +58,22 @@ pub fn test() -> Result<()> {
     restart(machine, "refuses this boot: this system did not come by an upgrade;", || {
         plant(&other.join("lb/disk.raw"), disk)
     })
+}
+
+/// A new server with two blank disks.
+pub fn installation(medium: &str) -> Result<()> {
+    let lines = "install = true\ndisk.serial = 'disk0'\nmirror.serial = 'disk1'";
+    let describe = |demo: &str| encrypted(&links::described(demo, "", lines), "tpm = true");
+    let setup = Setup::described(&format!("e2e-tpm-{medium}"), describe)?;
+    let [first, second] = &["first", "second"].map(|name| setup.path(name));
+    resize(first, 3).and_then(|()| resize(second, 3))?;
+    let machine = &setup.boot_by_firmware(&[first, second], &["--boot", medium, "--tpm"])?;
+    for line in ["installed on /dev/vda", "the mirror is whole", UP] {
+        machine.wait_for_line(&[line], 0)?;
+    }
+    restart(machine, UNLOCKED, || blank(first, 3))?;
+    machine.wait_for_line(&["stage1: root", "verified on", "/dev/vdb2"], 0)?;
+    machine.wait_for_line(&[UP], 1).map(drop)
 }
 
 /// Options of `slipway lab up` for a QEMU that also reads the file `options`.
