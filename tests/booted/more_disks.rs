@@ -162,7 +162,9 @@ fn replace(cluster: &Cluster, disks: &Path) -> Result<()> {
 fn reset(cluster: &Cluster) -> Result<()> {
     let client = Client::admin(&cluster.files());
     client.text(&["reset", "s1", "--force", "--yes"])?;
-    shows("holds the volume slipway-local and stays untouched", || client.text(&["status", "--json"]))
+    // The reason must outlast the alarm for a slow start.
+    shows("wait-etcd: not ready after", || client.text(&["status", "--json"]))?;
+    shows("holds the volume slipway-etcd and stays untouched", || client.text(&["status", "--json"]))
 }
 
 fn health(bus: &str) -> Result<()> {

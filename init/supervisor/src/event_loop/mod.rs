@@ -306,10 +306,7 @@ impl Supervisor {
         while let Some(effect) = queue.pop_front() {
             match effect {
                 Effect::BootComplete => self.print_summary(now),
-                Effect::Alarm { service, text } => {
-                    let text = format!("{}: {text}", self.services.name(service));
-                    self.problem(service, text, now);
-                }
+                Effect::Alarm { service, text } => self.alarm(service, &text, now),
                 Effect::Service { service, invocation, action } => {
                     if let Some(report) = self.perform_action(service, invocation, &action) {
                         queue

@@ -36,6 +36,14 @@ impl Supervisor {
         self.console.log_line(&LogdCommand::Failed { service, started }.to_string());
     }
 
+    /// A slow service may have said what it waits for, which helps more.
+    pub(super) fn alarm(&mut self, service: UnitId, text: &str, now: Monotonic) {
+        let is_starting = self.services.view(service).is_some_and(|view| view.state == StateName::Starting);
+        if !is_starting || !self.problems.contains_key(&service) {
+            self.problem(service, format!("{}: {text}", self.services.name(service)), now);
+        }
+    }
+
     pub(super) fn problem(&mut self, service: UnitId, text: String, now: Monotonic) {
         // A readiness that is printed later would clear the problem.
         self.print_news();
@@ -50,14 +58,18 @@ impl Supervisor {
         if !is_solved && self.statuses.get(&service) == Some(&text) {
             return;
         }
-        // Agents report about the machine, other services about themselves.
-        let is_agent = self
-            .services
-            .unit(service)
-            .is_some_and(|unit| unit.exec.get(1).is_some_and(|word| word == "agent"));
-        let subject = if is_agent { Subject::Machine } else { Subject::Service(self.services.name(service)) };
+        let subject = if self.is_agent(service) {
+            Subject::Machine
+        } else {
+            Subject::Service(self.services.name(service))
+        };
         self.console.say(now, subject, &text);
         self.statuses.insert(service, text);
+    }
+
+    /// Agents report about the machine, other services about themselves.
+    fn is_agent(&self, service: UnitId) -> bool {
+        self.services.unit(service).is_some_and(|unit| unit.exec.get(1).is_some_and(|word| word == "agent"))
     }
 
     /// Summarises the machine once it is up.
@@ -69,8 +81,10 @@ impl Supervisor {
             let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
             self.console.say(now, Subject::Machine, &format!("{}, {label}", name.trim()));
         }
-        for status in self.statuses.values() {
-            self.console.say(now, Subject::Machine, status);
+        for (service, status) in &self.statuses {
+            if self.is_agent(*service) {
+                self.console.say(now, Subject::Machine, status);
+            }
         }
         let state = |id| format!("{} {}", self.services.name(id), describe(self.services.state(id)));
         let services: Vec<String> = self.services.ids().map(state).collect();
