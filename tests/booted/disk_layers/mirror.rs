@@ -84,7 +84,8 @@ pub fn stale() -> Result<()> {
 
     state(setup)?;
     ensure!(
-        apply(setup, "mirror.", "# ").is_err_and(|error| error.to_string().contains("with one disk first"))
+        apply(setup, "mirror.size", "# size")
+            .is_err_and(|error| error.to_string().contains("with one disk first"))
     );
     restart(machine, UP, || swap(second, shelf))?;
     state(setup).and_then(|_| apply(setup, "# ", "# "))?;

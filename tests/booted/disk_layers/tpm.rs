@@ -62,11 +62,11 @@ pub fn test() -> Result<()> {
 
 /// A new server with two blank disks.
 pub fn installation(medium: &str) -> Result<()> {
-    let lines = "install = true\ndisk.serial = 'disk0'\nmirror.serial = 'disk1'";
+    let lines = "install = true\ndisk.serial = 'disk0'\nmirror.size = '4 GiB'";
     let describe = |demo: &str| encrypted(&links::described(demo, "", lines), "tpm = true");
     let setup = Setup::described(&format!("e2e-tpm-{medium}"), describe)?;
     let [first, second] = &["first", "second"].map(|name| setup.path(name));
-    resize(first, 3).and_then(|()| resize(second, 3))?;
+    resize(first, 3).and_then(|()| resize(second, 4))?;
     let machine = &setup.boot_by_firmware(&[first, second], &["--boot", medium, "--tpm"])?;
     for line in ["installed on /dev/vda", "the mirror is whole", UP] {
         machine.wait_for_line(&[line], 0)?;

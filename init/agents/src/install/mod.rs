@@ -123,10 +123,11 @@ fn on_disk(disk: &Path) -> Result<(), InstallError> {
             let partition = |name| find(name)?.ok_or(InstallError::NoPartition { disk: node.clone(), name });
             // First: a power cut must not leave an installation that the firmware does not start.
             let added = File::open(&node).and_then(|mut disk| boot_entry::add(&mut disk, boot_entry::TITLE));
-if tpm::is_in_use() {
-let image = fs::read(source.join(medium::KERNEL)).map_err(step("reading the kernel"))?;
-tpm::admit(&image).unwrap_or_else(|error| tracing::warn!(error, "the next boot may be locked"));
-}
+            if tpm::is_in_use() {
+                let image = fs::read(source.join(medium::KERNEL)).map_err(step("reading the kernel"))?;
+                tpm::admit(&image)
+                    .unwrap_or_else(|error| tracing::warn!(error, "the next boot may be locked"));
+            }
             install_to(&node, &partition(SLOT_A.name)?, &partition(ESP.name)?, source, &mut notifier)?;
             match added {
                 Ok(()) => notifier.status(&format!(

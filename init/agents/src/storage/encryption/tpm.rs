@@ -93,7 +93,9 @@ pub(super) fn renew(all: &mut Vec<Sealed>, is_wanted: bool) -> Result<(), String
         return Ok(());
     }
     let now = Pcrs::read()?;
-    if all.iter().all(|sealed| sealed.pcrs != now) {
+    // The installation has sealed for the boot from the disk.
+    let is_installed = is_network_boot() && !all.is_empty();
+    if !is_installed && all.iter().all(|sealed| sealed.pcrs != now) {
         let new = now.seal()?;
         all.retain(|old| old.pcrs.secure_boot == new.pcrs.secure_boot && old.pcrs.system != new.pcrs.system);
         all.push(new);
@@ -110,15 +112,17 @@ pub(crate) fn is_in_use() -> bool {
 /// Lets the TPM unlock the running system and this unified kernel image, and no other.
 pub(crate) fn admit(image: &[u8]) -> Result<(), String> {
     let now = Pcrs::read()?;
-    let is_network_boot =
-        fs::read_to_string("/proc/cmdline").is_ok_and(|words| words.contains("slipway.config="));
-    let arguments = if is_network_boot { hex(&UNTOUCHED) } else { now.arguments.clone() };
+    let arguments = if is_network_boot() { hex(&UNTOUCHED) } else { now.arguments.clone() };
     let next = Pcrs { system: hex(&uki::pcr_11(image)), arguments, ..now.clone() }.seal()?;
     let changed = Keys::change(|keys| {
         keys.tpm.retain(|sealed| sealed.pcrs == now && sealed.pcrs != next.pcrs);
         keys.tpm.push(next);
     });
     changed.map(drop).map_err(|error| error.to_string())
+}
+
+fn is_network_boot() -> bool {
+    fs::read_to_string("/proc/cmdline").is_ok_and(|words| words.contains("slipway.config="))
 }
 
 fn run(arguments: &[&str]) -> Result<Vec<u8>, String> {
