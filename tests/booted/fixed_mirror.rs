@@ -59,8 +59,11 @@ impl FixedMirror {
     pub fn start(prefixes: &[&str]) -> Result<Self> {
         let lock: Lock = toml::from_str(&fs::read_to_string(cli::root().join("profiles/slipway.lock"))?)?;
         let (mut files, mut fixed, depends) = (Files::new(), BTreeMap::new(), dependencies(&lock)?);
-        let mut packages: Vec<Package> =
-            lock.package.into_iter().filter(|it| !it.suite.ends_with("backports")).collect();
+        let mut packages: Vec<Package> = lock
+            .package
+            .into_iter()
+            .filter(|it| ["trixie", "trixie-security"].contains(&&*it.suite) && it.architecture != "arm64")
+            .collect();
         for package in &mut packages {
             let Some(prefix) = prefixes.iter().find(|prefix| package.name.starts_with(**prefix)) else {
                 continue;
@@ -102,11 +105,15 @@ fn blob(digest: &str) -> Result<Vec<u8>> {
 /// The lock has no dependencies, so the first package of a component depends on all its others.
 fn dependencies(lock: &Lock) -> Result<BTreeMap<String, BTreeSet<String>>> {
     let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (name, set) in
-        lock.components.iter().filter(|(name, set)| !set.packages.is_empty() && !name.starts_with("e2e"))
+    let is_used =
+        |name: &str| !name.starts_with("e2e") && !name.ends_with("-arm64") && !name.ends_with("-modules");
+    for (name, set) in lock.components.iter().filter(|(name, set)| !set.packages.is_empty() && is_used(name))
     {
-        let profile =
-            fs::read_to_string(cli::root().join(format!("profiles/components/{name}/component.toml")))?;
+        let path = match name.strip_suffix("-packages") {
+            Some(extension) => format!("profiles/extensions/{extension}.toml"),
+            None => format!("profiles/components/{name}/component.toml"),
+        };
+        let profile = fs::read_to_string(cli::root().join(&path)).context(path)?;
         let profile: serde_json::Value = toml::from_str(&profile)?;
         let first = profile["deb"]["packages"][0].as_str().or(profile["linux-image"]["package"].as_str());
         let names = set.packages.iter().filter_map(|id| id.split(' ').next()).map(str::to_owned);
