@@ -134,9 +134,9 @@ fn cdi() -> Result<()> {
     let seen = shell(
         cluster,
         "nsenter -t 1 -m ctr -n k8s.io run --rm --device nvidia.com/gpu=0 docker.io/library/shell:1 gpu \
-            bash -ec 'ls /dev/nvidia*; nvidia-smi; LD_PRELOAD=libcuda.so.1 cat /proc/self/maps'",
+            bash -ec 'ls /dev/nvidia*; nvidia-smi; LD_TRACE_LOADED_OBJECTS=1 LD_PRELOAD=libcuda.so.1 cat'",
     )?;
-    for path in ["/dev/nvidia0", "/dev/nvidiactl", "/dev/nvidia-uvm", "/libcuda.so."] {
+    for path in ["/dev/nvidia0", "/dev/nvidiactl", "/dev/nvidia-uvm", "libcuda.so.1 => /"] {
         ensure!(seen.contains(path), "the container lacks {path}: {seen}");
     }
     Ok(())

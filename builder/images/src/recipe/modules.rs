@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use image_format::manifest::ImagePath;
@@ -38,6 +39,18 @@ fn release<'a>(context: &'a BuildContext, component: &Component) -> Result<&'a s
     packages.find_map(|package| package.name.strip_prefix("linux-image-")).context("the lock has no kernel")
 }
 
+fn unpack(context: &BuildContext, component: &Component) -> Result<PathBuf> {
+    let (name, packages) = (component.name.as_str(), context.lock.component_packages(component)?);
+    crate::deb::unpack_packages(
+        &context.store,
+        name,
+        &packages,
+        &[],
+        &["/usr/share".into()],
+        &context.progress,
+    )
+}
+
 pub(super) fn inputs(
     context: &BuildContext,
     component: &Component,
@@ -65,15 +78,7 @@ pub(super) fn build(
     source: &ModulesSource,
     job: &Job,
 ) -> Result<Vec<Output>> {
-    let (packages, release) = (context.lock.component_packages(component)?, release(context, component)?);
-    let tree = crate::deb::unpack_packages(
-        &context.store,
-        component.name.as_str(),
-        &packages,
-        &[],
-        &["/usr/share".into()],
-        &context.progress,
-    )?;
+    let (tree, release) = (unpack(context, component)?, release(context, component)?);
     let mut sandbox = Sandbox::new(&job.work)?;
     sandbox.tools(&context.tools(CC)?).readable(&tree, "/source");
     sandbox.set("RELEASE", release).set("HEADERS", &format!("/build/usr/src/linux-headers-{release}"));
@@ -112,7 +117,7 @@ pub fn key<'a>(signatures: &'a Signatures, component: &ComponentName) -> Result<
     }
 }
 
-/// New contents for files of a role: its signed modules, and the kernel's index with them.
+/// A role's signed modules, those of Debian that only they need, and the kernel's index.
 pub fn signed(
     context: &BuildContext,
     role: &Role,
@@ -145,10 +150,11 @@ pub fn signed(
         let directory: ImagePath = format!("/usr/lib/modules/{}", release(context, component)?).parse()?;
         let lines = fs::read_to_string(own.file(&format!("{BOOT}/modules.dep").parse()?))?;
         for needed in lines.split_whitespace().filter(|path| !path.starts_with("extra/")) {
-            ensure!(
-                kernel.manifest.get(&directory.join(needed)?).is_some(),
-                "{name} needs {needed}, which images leave out"
-            );
+            let path = directory.join(needed)?;
+            if kernel.manifest.get(&path).is_none() && !files.contains_key(&path) {
+                let bytes = fs::read(unpack(context, component)?.join(path.as_str().trim_start_matches('/')));
+                files.insert(path, bytes.with_context(|| format!("reading {needed} for {name}"))?);
+            }
         }
         let index = directory.join("modules.dep")?;
         let of_kernel = fs::read(kernel.file(&index))?;
