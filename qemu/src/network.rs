@@ -1,11 +1,38 @@
 //! The lab's network: the subnet, the gateway, and the machines' addresses and names.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
 use crate::Mac;
+
+/// How frames are separated on the socket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Framing {
+    /// A frame per message of a `SOCK_SEQPACKET` socket: the `bess` transport of User-mode Linux.
+    Message,
+    /// A frame per read and write of a tap interface.
+    Tap,
+    /// A big-endian 32-bit length before each frame on a `SOCK_STREAM` socket: QEMU's `-netdev stream`.
+    Stream,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    Tcp,
+    Udp,
+}
+
+/// A service of the host for the machines of a lab.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HostService {
+    /// The port of the gateway.
+    pub port: u16,
+    pub protocol: Protocol,
+    /// The address on the host.
+    pub address: SocketAddr,
+}
 
 /// A machine with a reserved address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

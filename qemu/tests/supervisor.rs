@@ -109,6 +109,7 @@ impl Scene {
             nic: NicModel::Virtio,
             bmc: false,
             tpm: false,
+            emulator: None,
             address: Ipv4Addr::new(10, 77, 0, 10),
             cpu: Some(0),
         };

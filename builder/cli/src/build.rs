@@ -13,6 +13,7 @@ use images::lock::own;
 use images::make::{Made, Order, make};
 use images::profile::{ComponentName, Profiles};
 use images::size::{Sizes, mib};
+use machine_config::Arch;
 use serde_json::json;
 
 use crate::{Context, OUT, freshness};
@@ -33,6 +34,9 @@ pub struct Args {
     /// Use the `kernel-arguments`, extensions and lock of the cluster in this directory
     #[arg(long, value_name = "DIR")]
     cluster: Option<PathBuf>,
+    /// `x86-64`, or `arm64` for images in OUT/ROLE-arm64. Default: x86-64; with --cluster and no role, those of its machines
+    #[arg(long)]
+    arch: Option<Arch>,
     /// Compile faster, into larger programs. For development
     #[arg(long)]
     dev: bool,
@@ -76,19 +80,27 @@ impl KubernetesArgs {
 impl Args {
     /// Whether `slipway lab up` would build the same.
     fn is_plain(&self) -> bool {
-        let has_settings = self.kubernetes.kubernetes.is_some() || self.cluster.is_some() || self.dev;
+        let has_settings = self.kubernetes.kubernetes.is_some()
+            || self.cluster.is_some()
+            || self.dev
+            || self.arch == Some(Arch::Arm64);
         let has_own_keys = self.trust_first || !self.trust_keys.is_empty();
         !has_settings && !has_own_keys && self.media.is_empty() && self.out == Path::new(OUT)
     }
 }
 
-pub fn run(mut args: Args, context: &Context) -> anyhow::Result<()> {
+pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
+    let mut images = BTreeMap::from([(args.arch.unwrap_or_default(), args.roles.clone())]);
     if let Some(cluster) =
         args.cluster.as_deref().filter(|_| args.roles.is_empty() && args.components.is_empty())
     {
-        args.roles = roles_of(&directory::read_plan(cluster, &context.catalog()?)?);
+        images = roles_of(&directory::read_plan(cluster, &context.catalog()?)?);
+        if let Some(only) = args.arch {
+            images.retain(|arch, _| *arch == only);
+            ensure!(!images.is_empty(), "no machine of {} has arch = \"{only}\"", cluster.display());
+        }
     }
-    let has_keys = !args.roles.is_empty() && !args.trust_first;
+    let has_keys = images.values().any(|roles| !roles.is_empty()) && !args.trust_first;
     if has_keys && args.trust_keys.is_empty() {
         crate::keys::create_first(context)?;
     }
@@ -107,34 +119,44 @@ pub fn run(mut args: Args, context: &Context) -> anyhow::Result<()> {
         media: args.media,
         out: args.out,
     };
-    let options = Options { cold: args.cold, ..context.options() };
-    let mut build = context.build(options)?;
-    args.kubernetes.apply(&mut build.profiles)?;
-    add_cluster(&mut build, args.cluster.as_deref(), context)?;
-    if args.dev {
-        build.profiles.compile_for_development();
+    for (arch, roles) in images {
+        let order = Order { roles, ..order.clone() };
+        let options = Options { cold: args.cold, ..context.options() };
+        let mut build = context.build(options)?;
+        args.kubernetes.apply(&mut build.profiles)?;
+        add_cluster(&mut build, args.cluster.as_deref(), arch, context)?;
+        if args.dev {
+            build.profiles.compile_for_development();
+        }
+        if inputs.is_none() && arch == Arch::X86_64 {
+            freshness::forget(&order)?;
+        }
+        make(&Arc::new(build), &order, &|made| report(made, context))?;
     }
-    if inputs.is_none() {
-        freshness::forget(&order)?;
-    }
-    make(&Arc::new(build), &order, &|made| report(made, context))?;
     inputs.map_or(Ok(()), |inputs| freshness::record(&order, &inputs))
 }
 
-/// Adds the settings of a cluster to all roles, and uses its lock.
+/// Adds the settings of a cluster to all roles, selects the architecture, and uses the cluster's lock.
 pub fn add_cluster(
     build: &mut BuildContext,
     cluster: Option<&Path>,
+    arch: Arch,
     context: &Context,
 ) -> anyhow::Result<()> {
-    let Some(cluster) = cluster else { return Ok(()) };
-    add_settings(&mut build.profiles, &directory::read_plan(cluster, &context.catalog()?)?)?;
-    use_lock(build, cluster)
+    if let Some(cluster) = cluster {
+        add_settings(&mut build.profiles, &directory::read_plan(cluster, &context.catalog()?)?)?;
+    }
+    build.profiles.use_arch(arch)?;
+    cluster.map_or(Ok(()), |cluster| use_lock(build, cluster))
 }
 
 pub fn use_lock(build: &mut BuildContext, cluster: &Path) -> anyhow::Result<()> {
     own::apply(build, cluster)?;
     match unlocked(build) {
+        Some(_) if build.profiles.arch == Arch::Arm64 => anyhow::bail!(
+            "the lock lacks packages for arm64: give a machine arch = \"arm64\", and run slipway lock --cluster {}",
+            cluster.display()
+        ),
         Some(name) => {
             anyhow::bail!("{name} is new or has changed: run slipway lock --cluster {}", cluster.display())
         }
@@ -155,8 +177,12 @@ pub fn add_settings(profiles: &mut Profiles, plan: &Plan) -> anyhow::Result<()> 
     Ok(())
 }
 
-pub fn roles_of(plan: &Plan) -> Vec<String> {
-    plan.recipients().map(|machine| machine.role.to_string()).collect::<BTreeSet<_>>().into_iter().collect()
+pub fn roles_of(plan: &Plan) -> BTreeMap<Arch, Vec<String>> {
+    let mut roles = BTreeMap::<_, Vec<_>>::new();
+    for (arch, role) in BTreeSet::from_iter(plan.recipients().map(|it| (it.arch, it.role.to_string()))) {
+        roles.entry(arch).or_default().push(role);
+    }
+    roles
 }
 
 /// Signs with the Secure Boot key, if there is one.

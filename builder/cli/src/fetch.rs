@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use images::fetch::{self, Sources, Summary};
 use images::profile::ComponentName;
 use indicatif::HumanBytes;
+use machine_config::Arch;
 use serde_json::json;
 
 use crate::Context;
@@ -20,6 +21,9 @@ pub struct Args {
     /// Also download this tool set, such as `qemu`
     #[arg(long = "tools", value_name = "NAME")]
     tools: Vec<String>,
+    /// Architecture of the images: `x86-64` or `arm64`
+    #[arg(long, default_value_t)]
+    arch: Arch,
     /// Use the lock of the cluster in this directory
     #[arg(long, value_name = "DIR")]
     cluster: Option<PathBuf>,
@@ -33,7 +37,7 @@ pub struct Args {
 
 pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     let mut build = context.build(context.options())?;
-    crate::build::add_cluster(&mut build, args.cluster.as_deref(), context)?;
+    crate::build::add_cluster(&mut build, args.cluster.as_deref(), args.arch, context)?;
     let profiles = &build.profiles;
     let mut written = None;
     let Summary { downloaded, bytes, from_store } = if let Some(path) = &args.input {
@@ -41,8 +45,8 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     } else {
         let names_nothing = args.roles.is_empty() && args.components.is_empty() && args.tools.is_empty();
         let sources = match (names_nothing, &args.output) {
-            (true, None) => Sources::all(profiles),
-            (true, Some(_)) => Sources::of_release(profiles)?,
+            (true, None) if args.arch == Arch::X86_64 => Sources::all(profiles),
+            (true, _) => Sources::of_release(profiles)?,
             (false, _) => Sources::named(profiles, &args.roles, &args.components, &args.tools)?,
         };
         let summary = fetch::download(&build, &sources)?;

@@ -15,11 +15,13 @@ pub mod fetch;
 mod freshness;
 pub mod inspect;
 pub mod keys;
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 pub mod lab;
 pub mod lock;
 pub mod man;
 pub mod mirror;
 pub mod node;
+#[cfg(target_os = "linux")]
 pub mod serve;
 mod sources;
 mod sys;
@@ -83,6 +85,7 @@ enum Verb {
     /// Sign, verify and show machine configs
     Config(config::Args),
     /// Boot machines over the network, and give them their configs
+    #[cfg(target_os = "linux")]
     Serve(serve::Args),
     /// Run a cluster on this host, without root or KVM
     Lab(lab::Args),
@@ -129,6 +132,7 @@ impl Cli {
             Verb::Keys(args) => keys::run(args, context),
             Verb::Cluster(args) => cluster::run(args, context),
             Verb::Config(args) => config::run(args, context),
+            #[cfg(target_os = "linux")]
             Verb::Serve(args) => serve::run(&args, context),
             Verb::Lab(args) => lab::run(args, context),
             Verb::Node(verb) => node::run(verb, context),

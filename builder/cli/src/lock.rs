@@ -8,6 +8,7 @@ use fleet::cluster::directory::PLAN;
 use images::lock::own::{self, Change, Report};
 use images::lock::renew::{Renewed, renew};
 use images::lock::{Lock, LockedPackage};
+use machine_config::Arch;
 
 use crate::Context;
 use crate::context::Exit;
@@ -45,7 +46,8 @@ fn of_cluster(cluster: &Path, args: &Args, context: &Context) -> Result<()> {
     let mut build = context.build(context.options())?;
     let plan = fleet::cluster::directory::read_plan(cluster, &context.catalog()?)?;
     crate::build::add_settings(&mut build.profiles, &plan)?;
-    let report = own::renew(build, cluster, &args.keep, &args.archive_keys)?;
+    let has_arm64 = plan.recipients().any(|machine| machine.arch == Arch::Arm64);
+    let report = own::renew(build, cluster, &args.keep, &args.archive_keys, has_arm64)?;
     print(&report, cluster, context);
     ensure!(report.kept.keys().all(|name| args.keep.contains(name)), Exit(EXIT_PARTLY));
     Ok(())
@@ -81,7 +83,7 @@ fn of_checkout(context: &Context) -> Result<()> {
     ensure!(context.checkout()?.is_some(), "name the cluster whose lock to renew, with --cluster DIR");
     let (servers, profiles) = (context.options().mirror.find()?, context.profiles()?);
     let Renewed { lock, previous } = renew(&profiles, &context.store()?, servers, &context.progress)?;
-    let key = |package: &LockedPackage| (package.name.clone(), package.version.clone());
+    let key = |package: &LockedPackage| (package.full_name(), package.version.clone());
     let old: BTreeSet<_> = previous.iter().flat_map(Lock::packages).map(key).collect();
     let new: BTreeSet<_> = lock.packages().iter().map(key).collect();
     let added: Vec<String> =

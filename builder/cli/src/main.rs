@@ -7,6 +7,7 @@ use slipway::Cli;
 
 fn main() -> ExitCode {
     // The first processes of a build sandbox are this program.
+    #[cfg(target_os = "linux")]
     if let Some(code) = images::sandbox::entry::entered() {
         return code;
     }

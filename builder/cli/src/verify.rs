@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
+use machine_config::Arch;
 
 use crate::{Context, build};
 
@@ -11,7 +12,7 @@ use crate::{Context, build};
 pub struct Args {
     /// Disk image, ISO image or unified kernel image
     file: PathBuf,
-    /// Role of the image. Default: the name of its directory
+    /// Role of the image, such as `worker` or `worker-arm64`. Default: the name of its directory
     #[arg(long)]
     role: Option<String>,
     #[command(flatten)]
@@ -34,11 +35,12 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         (None, Some(directory)) => directory.display().to_string(),
         (None, None) => bail!("name the role of {} with --role", file.display()),
     };
+    let (role, arch) = Arch::split(&role);
     let trusted = if args.trust_first { Vec::new() } else { build::trusted(&args.trust_keys)? };
     let mut build = context.build(context.options())?;
     args.kubernetes.apply(&mut build.profiles)?;
-    build::add_cluster(&mut build, args.cluster.as_deref(), context)?;
-    images::verify::verify(&Arc::new(build), &file, &role, trusted)?;
+    build::add_cluster(&mut build, args.cluster.as_deref(), arch, context)?;
+    images::verify::verify(&Arc::new(build), &file, role, trusted)?;
     if context.json {
         println!("{}", serde_json::json!({"event": "result", "identical": true}));
     } else {

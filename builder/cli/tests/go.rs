@@ -1,5 +1,5 @@
-//! Checks our Go code with the locked toolchain: format, `go vet` and tests. `cargo xtask check` sets `SLIPWAY`; without it
-//! the tests are ignored, because they compile large modules.
+//! Checks our Go code with the locked toolchain: format, `go vet` and tests. Also checks that our Rust code compiles for arm64.
+//! `cargo xtask check` sets `SLIPWAY`; without it the tests are ignored, because they compile large modules.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -8,10 +8,11 @@ use anyhow::{Context as _, Result, ensure};
 use images::build::{BuildContext, Options};
 use images::fetch::{self, Sources};
 use images::lock::Lock;
-use images::profile::Profiles;
-use images::recipe::{Job, go};
+use images::profile::{Profiles, Source};
+use images::recipe::{Job, cargo, go};
 use images::store::Store;
 use libtest_mimic::{Arguments, Trial};
+use machine_config::Arch;
 use progress::Progress;
 use walkdir::WalkDir;
 
@@ -50,6 +51,7 @@ fn main() -> ExitCode {
         )
     });
     let others = [
+        trial("cross::init_and_slipway_compile_for_arm64".to_owned(), Box::new(compiles_for_arm64)),
         trial("go::all_code_is_checked".to_owned(), Box::new(all_code_is_checked)),
         trial("go::each_check_can_fail".to_owned(), Box::new(each_check_can_fail)),
     ];
@@ -78,6 +80,16 @@ fn check_in(context: &BuildContext, component: &str, packages: &[&str]) -> Resul
         packages,
         &Job { work: work.path().to_owned(), log: work.path().join("log") },
     )
+}
+
+fn compiles_for_arm64() -> Result<()> {
+    let mut context = context()?;
+    context.profiles.use_arch(Arch::Arm64)?;
+    let component = context.profiles.component(&"slipway".parse()?)?;
+    let Source::Cargo(source) = &component.source else { anyhow::bail!("slipway is not written in Rust") };
+    fetch::download(&context, &Sources::of(&context.profiles, vec![component])?)?;
+    let work = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).context("creating a directory")?;
+    cargo::check(&context, source, &Job { work: work.path().to_owned(), log: work.path().join("log") })
 }
 
 fn all_code_is_checked() -> Result<()> {

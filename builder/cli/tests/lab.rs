@@ -33,7 +33,7 @@ impl Scene {
                 hash_offset: 0,
                 slot: "slot.img".to_owned(),
                 initramfs: "slot.img".to_owned(),
-                kernel: Kernels { x86_64: kernel(), um: kernel() },
+                kernel: Kernels { linux: kernel(), um: kernel() },
                 cmdline: "panic=10".to_owned(),
             };
             let directory = scene.path("out").join(role);

@@ -56,6 +56,7 @@ impl Bench {
         let uki = self.path("slipway.efi");
         Uki::new(&self.tools, &kernel, &initramfs, CMDLINE, "ID=slipway\n").unwrap().write(&uki).unwrap();
         BootFiles {
+            arch: machine_config::Arch::X86_64,
             role: "worker".to_owned(),
             version: "1.0+ab".to_owned(),
             generation: 7,

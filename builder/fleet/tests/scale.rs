@@ -105,6 +105,7 @@ impl Machine {
                 lease: None,
             }),
             "/v1/upgrade" => json(&Upgrade {
+                arch: None,
                 version: "1".to_owned(),
                 generation: Some(1),
                 phase: UpgradePhase::None,

@@ -26,7 +26,9 @@ pub struct Artifacts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Kernels {
-    pub x86_64: String,
+    /// For real machines. The key is older than images for arm64.
+    #[serde(rename = "x86-64")]
+    pub linux: String,
     /// User-mode Linux.
     pub um: String,
 }

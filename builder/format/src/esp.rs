@@ -10,8 +10,8 @@ use crate::bios;
 use crate::boot_entries::DIRECTORY;
 use crate::kernel_name::{KernelName, KernelState};
 
-/// The boot loader. Firmware starts this path without a boot entry of its own.
-pub const LOADER: &str = "EFI/BOOT/BOOTX64.EFI";
+#[cfg(test)]
+pub(crate) const LOADER: &str = "EFI/BOOT/BOOTX64.EFI";
 const LOADER_CONFIG: &str = "loader/loader.conf";
 /// Boots the newest kernel without a menu, which holding a key still opens.
 const LOADER_CONFIG_TEXT: &str = "timeout 0\neditor no\n";
@@ -24,14 +24,14 @@ pub fn size_for(bytes: u64) -> u64 {
     (bytes + bytes / 32 + 4 * MIB).next_multiple_of(MIB).max(36 * MIB)
 }
 
-/// Formats `volume` and writes what a disk needs to boot: a unified kernel image, systemd-boot, and GRUB's files.
+/// Formats `volume` and writes what a disk needs to boot: a unified kernel image, `loaders` by path, and GRUB's files.
 ///
 /// # Errors
 /// As for [`write`] and [`bios::kernel_file`].
 pub fn write_system<V: Read + Write + Seek>(
     volume: &mut V,
     sector_size: u16,
-    loader: &mut dyn Read,
+    loaders: &mut [(&str, impl Read)],
     generation: u64,
     image: &mut (impl Read + Seek),
     volume_id: u32,
@@ -40,13 +40,14 @@ pub fn write_system<V: Read + Write + Seek>(
     image.rewind()?;
     let kernel = format!("{DIRECTORY}/{}", KernelName { generation, state: KernelState::Good });
     let kernel_file_path = format!("{}/{}", bios::DIRECTORY, bios::kernel_file_name(generation));
-    let mut files: [(&str, &mut dyn Read); 5] = [
-        (LOADER, loader),
+    let rest: [(&str, &mut dyn Read); 4] = [
         (&kernel, image),
         (LOADER_CONFIG, &mut LOADER_CONFIG_TEXT.as_bytes()),
         (bios::CONFIG, &mut bios::CONFIG_TEXT.as_bytes()),
         (&kernel_file_path, &mut &kernel_file[..]),
     ];
+    let loaders = loaders.iter_mut().map(|(path, contents)| (*path, contents as &mut dyn Read));
+    let mut files = Vec::from_iter(loaders.chain(rest));
     write(volume, sector_size, &mut files, volume_id)
 }
 

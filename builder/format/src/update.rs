@@ -23,7 +23,7 @@ const LINE_MAX: u64 = 4096;
 const BLOCKS_MAX: u64 = 384 << 10;
 
 /// The architecture of updates that name none.
-pub const X86_64: &str = "x86-64";
+const X86_64: &str = "x86-64";
 /// Precedes the optional components in the signature's trusted comment.
 const COMPONENTS: &str = "components=";
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use image_format::Digest;
 use image_format::update::{BLOCK, Header, SignedHeader, for_each_block};
+use machine_config::Arch;
 use node_api::reply::BlockRange;
 
 #[derive(Debug, Clone)]
@@ -18,6 +19,13 @@ pub struct Bundle {
 }
 
 impl Bundle {
+    /// The role with the architecture: `worker` or `worker-arm64`.
+    #[must_use]
+    pub fn image(&self) -> String {
+        let Header { role, arch, .. } = self.header();
+        arch.parse().map_or_else(|_| format!("{role}-{arch}"), |arch: Arch| arch.qualify(role))
+    }
+
     pub fn open(path: &Path) -> Result<Self> {
         Self::read(path).with_context(|| format!("reading {}", path.display()))
     }

@@ -25,5 +25,6 @@ pub mod sbom;
 pub mod size;
 pub mod snapshot;
 pub mod store;
+#[cfg(target_os = "linux")]
 mod sys;
 pub mod verify;

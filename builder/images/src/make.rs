@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use image_format::manifest::{ImagePath, Kind};
+use machine_config::Arch;
 use progress::{Amount, Outcome};
 use trust::signing::SigningKey;
 
@@ -60,6 +61,11 @@ pub enum Made<'a> {
 impl Order {
     /// Fails with all that keeps this computer from making the order. Returns the components that the store lacks.
     pub fn check<'a>(&self, build: &'a BuildContext) -> Result<Vec<&'a Component>> {
+        let arch = build.profiles.arch;
+        ensure!(
+            arch == Arch::Arm64 || !self.media.contains(&Medium::Pi4),
+            "--artifact pi4 needs --arch arm64"
+        );
         let components = &self.all_components(&build.profiles)?;
         for name in compose::needs(&self.roles, &build.profiles)? {
             if let Source::Modules(_) = build.profiles.component(&name)?.source {
@@ -108,10 +114,14 @@ pub fn make(build: &Arc<BuildContext>, order: &Order, report: &dyn Fn(Made<'_>))
     }
     let boot = match order.media.is_empty() {
         true => None,
-        false => Some((BootTools::new(fetch::tools(build, emit::TOOL_SET)?), kernel(&built)?)),
+        false => {
+            let tools = BootTools::new(fetch::tools(build, emit::TOOL_SET)?);
+            let loaders = fetch::tools(build, &profiles.arch.qualify(emit::TOOL_SET))?;
+            Some((tools.with_loaders(profiles.arch, loaders), kernel(&built)?))
+        }
     };
     for role in &order.roles {
-        let directory = order.out.join(role);
+        let directory = order.out.join(profiles.arch.qualify(role));
         let (rootfs, image) = make_image(build, role, &built, order, &directory)?;
         let media = match &boot {
             Some(boot) => make_media(build, order, boot, (&rootfs, &image), &directory)
@@ -185,9 +195,9 @@ fn kernel(built: &BTreeMap<ComponentName, Built>) -> Result<Kernel> {
 /// stay in the store.
 fn publish(build: &BuildContext, component: &Component, built: &Built, out: &Path) -> Result<Vec<PathBuf>> {
     let directory = match component.source {
-        Source::Kernel(_) | Source::LinuxImage(_) => out.join("kernel"),
+        Source::Kernel(_) | Source::LinuxImage(_) => out.join(component.arch.qualify("kernel")),
         Source::Go(_) | Source::Cargo(_) if !is_in_an_image(&build.profiles, &component.name) => {
-            out.join("tools")
+            out.join(component.arch.qualify("tools"))
         }
         _ => return Ok(Vec::new()),
     };

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use image_format::disk::{ESP, PARTITIONS, start};
-use image_format::esp;
 use image_format::medium::{DIRECTORY, KERNEL, LOADER};
+use machine_config::Arch;
 
 use crate::build::BuildContext;
 use crate::compose::TrustedKey;
@@ -27,7 +27,8 @@ pub fn verify(build: &Arc<BuildContext>, file: &Path, role: &str, trusted: Vec<T
     order.check(build)?;
     let tools = BootTools::new(fetch::tools(build, TOOL_SET)?);
     fs::create_dir(&published).context("creating a directory for the comparison")?;
-    let unpacked = Unpacked::of(&tools, file, &published)?;
+    let arch = build.profiles.arch;
+    let (unpacked, role) = (Unpacked::of(&tools, arch, file, &published)?, &arch.qualify(role));
     order.media = vec![unpacked.medium];
     let rebuilt = order.out.join(role).join(match unpacked.medium {
         Medium::Iso => format!("{role}.iso"),
@@ -54,7 +55,7 @@ struct Unpacked {
 }
 
 impl Unpacked {
-    fn of(tools: &BootTools, file: &Path, directory: &Path) -> Result<Self> {
+    fn of(tools: &BootTools, arch: Arch, file: &Path, directory: &Path) -> Result<Self> {
         let input = [(file, "/in/file")];
         let run = |command: &[&str]| tools.run(command, &input, directory);
         let extension = file.extension().and_then(|extension| extension.to_str());
@@ -80,7 +81,7 @@ impl Unpacked {
             }
         } else {
             let volume = format!("/in/disk@@{}", start(&ESP));
-            for ((_, output), path) in outputs.iter().zip([esp::LOADER, "EFI/Linux/*.efi"]) {
+            for ((_, output), path) in outputs.iter().zip([arch.boot_loader(), "EFI/Linux/*.efi"]) {
                 let path = format!("::/{path}");
                 tools.run(&["mcopy", "-i", &volume, &path, output], &[(&raw, "/in/disk")], directory)?;
             }

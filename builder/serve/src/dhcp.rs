@@ -9,10 +9,11 @@ use dhcproto::Encodable;
 use dhcproto::v4::borrowed::Message as Request;
 use dhcproto::v4::{DhcpOption, HType, Message, MessageType, Opcode, OptionCode};
 use ipnet::Ipv4Net;
+use machine_config::Arch;
 use machine_config::mac::Mac;
 use uuid::Uuid;
 
-use crate::firmware::{Drivers, Firmware, SCRIPT, UnknownArchitecture};
+use crate::firmware::{self, Drivers, Firmware, SCRIPT, UnknownArchitecture};
 use crate::machine::{Identity, Machine, Machines};
 
 /// Renewals show early that a server is gone.
@@ -72,6 +73,8 @@ pub enum Ignored {
     UnknownMachine(Identity),
     #[error(transparent)]
     Architecture(#[from] UnknownArchitecture),
+    #[error("{0} has firmware for {1}: give it arch = \"{1}\" in cluster.toml")]
+    OtherArchitecture(String, Arch),
 }
 
 /// The options that matter here.
@@ -138,6 +141,10 @@ pub fn answer(datagram: &[u8], port: Port, machines: &Machines, service: &Servic
     if machine.is_none() && (!service.subnets.is_empty() || !may_be_known) {
         return Err(Ignored::UnknownMachine(client));
     }
+    let arch = firmware::arch(options.architecture);
+    if let Some(machine) = machine.filter(|it| firmware.is_some() && Arch::split(&it.role).1 != arch) {
+        return Err(Ignored::OtherArchitecture(machine.name.clone(), arch));
+    }
     let subnet = machine
         .and_then(|machine| service.subnets.iter().find(|subnet| subnet.network.contains(&machine.address)));
     let reply = match (port, subnet, machine) {
@@ -177,7 +184,7 @@ fn proxy(
 ) -> Message {
     let kind = if port == Port::Dhcp { MessageType::Offer } else { MessageType::Ack };
     let mut reply = start(request, kind, service);
-    set_boot_file(&mut reply, firmware, machine, service);
+    set_boot_file(&mut reply, firmware, options, machine, service);
     reply.set_ciaddr(request.ciaddr());
     let own = reply.opts_mut();
     own.insert(DhcpOption::ClassIdentifier(firmware.class().as_bytes().to_vec()));
@@ -210,7 +217,7 @@ fn lease(
     let mut reply = start(request, kind, service);
     reply.set_yiaddr(machine.address);
     if let Some(firmware) = firmware {
-        set_boot_file(&mut reply, firmware, Some(machine), service);
+        set_boot_file(&mut reply, firmware, options, Some(machine), service);
     }
     let own = reply.opts_mut();
     own.insert(DhcpOption::AddressLeaseTime(LEASE_SECONDS));
@@ -246,12 +253,19 @@ fn start(request: &Request<'_>, kind: MessageType, service: &Service) -> Message
 }
 
 /// Names the file in the header: UEFI may damage the options behind a boot file option.
-fn set_boot_file(reply: &mut Message, firmware: Firmware, machine: Option<&Machine>, service: &Service) {
+fn set_boot_file(
+    reply: &mut Message,
+    firmware: Firmware,
+    options: &Options,
+    machine: Option<&Machine>,
+    service: &Service,
+) {
+    let loader = firmware.loader(service.drivers, firmware::arch(options.architecture));
     let file = match machine {
-        Some(machine) => format!("{}/{}", machine.name, firmware.loader(service.drivers)),
+        Some(machine) => format!("{}/{loader}", machine.name),
         // iPXE then sends the serial number.
         None if firmware == Firmware::Ipxe => SCRIPT.to_owned(),
-        None => firmware.loader(service.drivers).to_owned(),
+        None => loader.to_owned(),
     };
     let file = match firmware.uses_http() {
         true => format!("http://{}:{}/{file}", service.address, service.http_port),
@@ -419,6 +433,19 @@ mod tests {
                 let _ = answer(&datagram, Port::Dhcp, &machines(), &service(true));
             }
             let _ = answer(&datagram, Port::Dhcp, &machines(), &service(false));
+        }
+    }
+
+    #[test]
+    fn arm64_gets_its_own_loader_if_the_description_agrees() {
+        let mut machines = machines();
+        let discover = |firmware| request(MessageType::Discover, LB1, Some(firmware)).to_vec().unwrap();
+        let error = answer(&discover(("PXEClient", 11)), Port::Dhcp, &machines, &service(false)).unwrap_err();
+        assert_eq!(error, Ignored::OtherArchitecture("lb1".to_owned(), Arch::Arm64));
+        machines.0[0].role += "-arm64";
+        for firmware in [("PXEClient", 11), ("HTTPClient", 19)] {
+            let reply = answer(&discover(firmware), Port::Dhcp, &machines, &service(false)).unwrap();
+            assert!(String::from_utf8_lossy(&reply.message).contains("lb1/ipxe-arm64.efi"));
         }
     }
 }

@@ -5,6 +5,8 @@
 //! a packet or request to a reply. `server` and `socket` have the sockets;
 //! `server` also reports progress as [`Event`]s.
 
+#![cfg(target_os = "linux")]
+
 pub mod dhcp;
 pub mod enrolment;
 mod event;

@@ -31,6 +31,7 @@ impl fmt::Display for Identity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
     pub name: String,
+    /// The directory of its images: `worker` or `worker-arm64`.
     pub role: String,
     /// Unspecified for a pool, which stands for all clients that are no other machine.
     pub address: Ipv4Addr,

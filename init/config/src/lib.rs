@@ -1,6 +1,7 @@
 //! The schema of the signed machine config and of service specs. No I/O; `trust` checks signatures.
 
 pub mod admission;
+mod arch;
 mod disk;
 pub mod disk_encryption;
 pub mod encryption;
@@ -33,6 +34,7 @@ pub mod time_server;
 pub mod volumes;
 
 pub use admission::{Refusal, admit};
+pub use arch::Arch;
 pub use machine::{MachineConfig, PlainConfig};
 pub use name::{ClusterId, ClusterName, MachineName, Part, RoleName, ServiceName};
 pub use span::Span;

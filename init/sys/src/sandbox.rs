@@ -69,7 +69,7 @@ impl SyscallGroup {
 
 /// System calls that every sandbox refuses: they change the machine in other ways, create or enter namespaces, bypass
 /// path lookup, or (`io_uring`) bypass this filter.
-const ALWAYS_REFUSED: [i64; 28] = [
+const ALWAYS_REFUSED: &[i64] = &[
     libc::SYS_reboot,
     libc::SYS_kexec_load,
     libc::SYS_kexec_file_load,
@@ -77,7 +77,9 @@ const ALWAYS_REFUSED: [i64; 28] = [
     libc::SYS_delete_module,
     libc::SYS_swapon,
     libc::SYS_swapoff,
+    #[cfg(target_arch = "x86_64")]
     libc::SYS_iopl,
+    #[cfg(target_arch = "x86_64")]
     libc::SYS_ioperm,
     libc::SYS_acct,
     libc::SYS_quotactl,
@@ -130,10 +132,10 @@ impl SyscallFilter {
         let namespaces: Result<Vec<_>, _> = namespaces.into_iter().collect();
         rules.insert(libc::SYS_clone, namespaces.map_err(io::Error::other)?);
         let not_permitted = SeccompAction::Errno(libc::EPERM.unsigned_abs());
-        let program: BpfProgram =
-            SeccompFilter::new(rules, SeccompAction::Allow, not_permitted, TargetArch::x86_64)
-                .and_then(TryInto::try_into)
-                .map_err(io::Error::other)?;
+        let arch = TargetArch::try_from(std::env::consts::ARCH).map_err(io::Error::other)?;
+        let program: BpfProgram = SeccompFilter::new(rules, SeccompAction::Allow, not_permitted, arch)
+            .and_then(TryInto::try_into)
+            .map_err(io::Error::other)?;
         Ok(Self([&without_clone3()?[..], &program].concat()))
     }
 }

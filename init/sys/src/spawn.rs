@@ -168,9 +168,12 @@ impl ChildSetup<'_> {
                 .map_err(at(Step::Signals))?;
             let null = open(c"/dev/null".as_ptr(), libc::O_RDONLY).map_err(at(Step::Streams))?;
             let output = self.spawn.output.as_raw_fd();
-            syscall!(Sysno::dup2, null, 0).map_err(at(Step::Streams))?;
-            syscall!(Sysno::dup2, output, 1).map_err(at(Step::Streams))?;
-            syscall!(Sysno::dup2, output, 2).map_err(at(Step::Streams))?;
+            for (from, to) in [(null as i32, 0), (output, 1), (output, 2)] {
+                // arm64 has no dup2, and dup3 refuses equal numbers.
+                if from != to {
+                    syscall!(Sysno::dup3, from, to, 0).map_err(at(Step::Streams))?;
+                }
+            }
             let score =
                 open(c"/proc/self/oom_score_adj".as_ptr(), libc::O_WRONLY).map_err(at(Step::OomScore))?;
             syscall!(

@@ -18,23 +18,8 @@ use tokio::task::{AbortHandle, spawn_local};
 
 use crate::error::{Doing, Result};
 use crate::switch::{Fabric, Switch};
+use crate::{HostService, Protocol};
 use stack::Stack;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Protocol {
-    Tcp,
-    Udp,
-}
-
-/// A service of the host for the machines of a lab.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HostService {
-    /// The port of the gateway.
-    pub port: u16,
-    pub protocol: Protocol,
-    /// The address on the host.
-    pub address: SocketAddr,
-}
 
 /// The gateway. Dropping it closes all forwards.
 #[derive(Debug)]

@@ -8,8 +8,8 @@ use std::pin::Pin;
 use super::place::Place;
 use super::power::Abilities;
 use super::spec::MachineSpec;
+use crate::Framing;
 use crate::error::Result;
-use crate::switch::Framing;
 
 pub(crate) type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 

@@ -105,6 +105,7 @@ fn copy(image: &Path, to: &Path, extra_bytes: u64) -> io::Result<()> {
 }
 
 /// A directory for `bytes` of machine memory: `/dev/shm` if it has room and allows executable mappings, or `fallback`.
+#[cfg(target_os = "linux")]
 pub fn memory_directory(bytes: u64, fallback: &Path) -> PathBuf {
     let shm = Path::new("/dev/shm");
     let usable = rustix::fs::statvfs(shm).is_ok_and(|stat| {

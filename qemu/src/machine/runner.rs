@@ -7,43 +7,21 @@ use std::time::Instant;
 
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::Signal;
-use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
 use super::console::ConsoleLog;
 use super::driver::Driver;
 use super::place::Place;
-use super::power::{Action, Event, Exit, Off, Power, State};
+use super::power::{Action, Event, Exit, Power, State};
 use super::reaper::Reaper;
 use super::slow_disk::SlowDisk;
 use super::spec::MachineSpec;
 use super::start::{Start, StartEvent};
+use super::status::{MachineStatus, POWER_ON, PowerState};
 use crate::Fault;
 use crate::error::{Doing, Error, Result, on};
 use crate::sys;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum PowerState {
-    Off,
-    On,
-    Stopping,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct MachineStatus {
-    pub name: String,
-    pub power: PowerState,
-    pub off_because: Option<Off>,
-    pub pid: Option<u32>,
-    /// How often the lab has started or reset the machine.
-    pub starts: u32,
-    /// How the process ended when it crashed last, or why it could not be started.
-    pub last_crash: Option<String>,
-    pub faults: Vec<Fault>,
-}
 
 /// A handle of a machine's task.
 #[derive(Debug)]
@@ -211,9 +189,6 @@ impl Machine {
         }
     }
 }
-
-/// Follows `LAB_PREFIX` on the console line that begins each start.
-pub const POWER_ON: &str = "power on";
 
 struct Runner {
     spec: Rc<MachineSpec>,

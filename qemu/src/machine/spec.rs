@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::QemuProgram;
 use crate::{CableSpec, Mac};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,6 +177,9 @@ pub struct MachineSpec {
     /// Has a TPM 2.0. Needs QEMU and swtpm.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tpm: bool,
+    /// Emulates this machine in place of the lab's driver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub emulator: Option<QemuProgram>,
     /// DHCP reserves it for the machine.
     pub address: Ipv4Addr,
     /// Default: one, with `mac` and `address`.

@@ -14,8 +14,8 @@ use super::driver::{Driver, Invocation, Pending};
 use super::place::Place;
 use super::power::Abilities;
 use super::spec::{Boot, MachineSpec};
+use crate::Framing;
 use crate::error::{Doing, Error, Result, on};
-use crate::switch::Framing;
 
 /// The name of the directory below `$HOME/.uml`. Each machine has a home of its own.
 const UMID: &str = "m";
@@ -172,6 +172,7 @@ mod tests {
             nic: NicModel::Virtio,
             bmc: false,
             tpm: false,
+            emulator: None,
             address: Ipv4Addr::new(10, 77, 0, 21),
             cpu: Some(1),
             vcpus: 1,

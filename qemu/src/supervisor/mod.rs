@@ -178,7 +178,10 @@ async fn build(
     let reaper = Rc::new(Reaper::start()?);
     let (mut machines, mut spares) = (Vec::new(), Vec::new());
     for machine in spec.with_spares() {
-        let driver = if spec.under_uml.contains(&machine.name) { &uml } else { &driver };
+        let driver: &Rc<dyn Driver> = &match machine.emulator.clone() {
+            Some(program) => Rc::new(Qemu { program, accelerator: crate::Accelerator::Tcg }),
+            None => Rc::clone(if spec.under_uml.contains(&machine.name) { &uml } else { &driver }),
+        };
         let place = Place {
             kept: dir.machine(&machine.name),
             run: run.path.join(&machine.name),

@@ -21,7 +21,8 @@ use super::pcap::Pcap;
 use super::subnets::{SubnetId, Subnets};
 use super::table::{Route, Table};
 use super::vlans::{self, Vlans};
-use super::wire::{Framing, Sent, Wire};
+use super::wire::{Sent, Wire};
+use crate::Framing;
 use crate::services::{self, Client, Datagram};
 use crate::{CableSpec, Fault, Mac, Network};
 

@@ -27,13 +27,13 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::Receiver;
 use tokio::task::{AbortHandle, spawn_local};
 
+use crate::Framing;
 use crate::error::{Doing, Result, on};
 use crate::{CableSpec, Fault, Network};
 use fabric::Delayed;
 pub use fabric::PortStats;
 pub(crate) use fabric::{ETHERNET_HEADER, Fabric, PortId};
 use wire::FrameReader;
-pub use wire::Framing;
 
 /// Frames read from one machine before the other machines get their turn.
 const BURST: usize = 64;

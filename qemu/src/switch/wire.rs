@@ -2,6 +2,7 @@
 //!
 //! Frames for a machine that does not keep up go into a bounded queue. When the queue is full, they are dropped.
 
+use crate::Framing;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::os::fd::OwnedFd;
@@ -18,17 +19,6 @@ const QUEUE_LIMIT: usize = 1 << 20;
 
 /// The largest frame, jumbo frames included.
 pub(super) const FRAME_LIMIT: usize = 65_550;
-
-/// How frames are separated on the socket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Framing {
-    /// A frame per message of a `SOCK_SEQPACKET` socket: the `bess` transport of User-mode Linux.
-    Message,
-    /// A frame per read and write of a tap interface.
-    Tap,
-    /// A big-endian 32-bit length before each frame on a `SOCK_STREAM` socket: QEMU's `-netdev stream`.
-    Stream,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sent {

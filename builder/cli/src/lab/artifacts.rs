@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use image_format::artifacts::{Artifacts as Index, FILE};
-use machine_config::RoleName;
+use machine_config::{Arch, RoleName};
 
 /// A role's image. All paths are absolute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Artifacts {
+    pub arch: Arch,
     pub directory: PathBuf,
     pub slot: PathBuf,
     pub initramfs: PathBuf,
@@ -21,23 +22,25 @@ pub struct Artifacts {
 }
 
 impl Artifacts {
-    pub fn read(images: &Path, role: &RoleName) -> Result<Self> {
-        let directory = images.join(role.as_str());
+    pub fn read(images: &Path, role: &RoleName, arch: Arch) -> Result<Self> {
+        let directory = images.join(arch.qualify(role));
         let path = directory.join(FILE);
-        let text = std::fs::read(&path)
-            .with_context(|| format!("reading {} (build it with: slipway build {role})", path.display()))?;
+        let text = std::fs::read(&path).with_context(|| {
+            format!("reading {} (build it with: slipway build {role}{})", path.display(), arch.option())
+        })?;
         let index = Index::from_json(&text).with_context(|| format!("reading {}", path.display()))?;
         let directory = std::path::absolute(&directory)
             .with_context(|| format!("finding the directory {}", directory.display()))?;
-        Ok(Self::in_directory(&directory, index))
+        Ok(Self::in_directory(&directory, index, arch))
     }
 
-    fn in_directory(directory: &Path, index: Index) -> Self {
+    fn in_directory(directory: &Path, index: Index, arch: Arch) -> Self {
         Self {
+            arch,
             directory: directory.to_owned(),
             slot: directory.join(index.slot),
             initramfs: directory.join(index.initramfs),
-            kernel: directory.join(index.kernel.x86_64),
+            kernel: directory.join(index.kernel.linux),
             uml_kernel: directory.join(index.kernel.um),
             cmdline: index.cmdline,
         }
@@ -57,7 +60,7 @@ mod tests {
             "initramfs":"initramfs.cpio.zst","kernel":{"x86-64":"../kernel/vmlinuz","um":"../kernel/linux-um"},
             "cmdline":"slipway.root=ab panic=10"}"#;
         std::fs::write(directory.join(FILE), index.replace("HASH", &"ab".repeat(32))).unwrap();
-        let artifacts = Artifacts::read(images.path(), &"lb".parse().unwrap()).unwrap();
+        let artifacts = Artifacts::read(images.path(), &"lb".parse().unwrap(), Arch::X86_64).unwrap();
         assert_eq!(artifacts.slot, directory.join("slot.img"));
         assert_eq!(artifacts.uml_kernel, directory.join("../kernel/linux-um"));
         assert_eq!(artifacts.cmdline, "slipway.root=ab panic=10");
@@ -66,7 +69,7 @@ mod tests {
     #[test]
     fn the_error_for_a_missing_image_names_the_build_command() {
         let images = tempfile::tempdir().unwrap();
-        let error = Artifacts::read(images.path(), &"worker".parse().unwrap()).unwrap_err();
+        let error = Artifacts::read(images.path(), &"worker".parse().unwrap(), Arch::X86_64).unwrap_err();
         assert!(format!("{error:#}").contains("slipway build worker"));
     }
 }

@@ -31,7 +31,13 @@ pub fn spread(machines: &[&BTreeSet<Part>], cpus: &[usize]) -> Vec<Option<usize>
     placed
 }
 
+#[cfg(not(target_os = "linux"))]
+pub fn available() -> Vec<usize> {
+    Vec::new()
+}
+
 /// The CPUs that this process may use.
+#[cfg(target_os = "linux")]
 pub fn available() -> Vec<usize> {
     let Ok(set) = rustix::thread::sched_getaffinity(None) else { return Vec::new() };
     (0..rustix::thread::CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect()

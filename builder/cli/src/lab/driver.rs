@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use images::fetch;
 use lab::{Accelerator, DriverSpec, QemuProgram, kvm_works};
+use machine_config::Arch;
 
 use super::hardware::HardwareArgs;
 use crate::Context;
@@ -58,6 +59,12 @@ fn may_have_kvm() -> bool {
 fn with_program(program: QemuProgram) -> DriverSpec {
     let accelerator = if kvm_works(&program) { Accelerator::Kvm } else { Accelerator::Tcg };
     DriverSpec::Qemu { program, accelerator }
+}
+
+/// The locked QEMU for arm64 machines. It is downloaded if necessary.
+pub fn emulator(context: &Context) -> Result<QemuProgram> {
+    let tree = fetch::tools(&context.build(context.options())?, &Arch::Arm64.qualify(TOOLS))?;
+    Ok(QemuProgram { is_arm64: true, ..QemuProgram::in_tree(&tree)? })
 }
 
 /// Like [`find_present`], but downloads the locked program if none is fit.

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use lab::{Accelerator, Boot, Create, Disk, DiskDevice, DriverSpec, Firmware, NicModel, QemuProgram};
-use machine_config::RoleName;
 use machine_config::platform::Platform;
+use machine_config::{Arch, RoleName};
 
 use super::artifacts::Artifacts;
 use super::driver;
@@ -144,6 +144,13 @@ impl HardwareArgs {
         own_disks: &[PathBuf],
         kernel_arguments: &str,
     ) -> Result<Start> {
+        let needs_pc = self.firmware == Some(FirmwareKind::Bios)
+            || self.disk_bus == Some(DiskBus::Ahci)
+            || self.tpm
+            || self.ovmf.is_some();
+        if needs_pc && artifacts.arch == Arch::Arm64 {
+            bail!("the arm64 machines of labs have no BIOS, AHCI, TPM or OVMF: leave that option out");
+        }
         let takes_arguments =
             self.firmware != Some(FirmwareKind::Bios) && !self.boot.is_some_and(Medium::is_network);
         if !takes_arguments
@@ -163,9 +170,12 @@ impl HardwareArgs {
             (DriverSpec::Qemu { program, .. }, Some(medium)) => {
                 let firmware = self.firmware(program, medium)?;
                 let disks = boot_disks(medium, &firmware, role, &artifacts, own_disk)?;
-                let oem_strings = vec![format!("{KERNEL_ARGUMENTS}{kernel_arguments}")];
-                // After the disk, so that an installed machine boots from it.
-                let network_boot_index = medium.is_network().then_some(1);
+                // A network boot seals the TPM's key for a disk boot without further arguments.
+                let is_sealed = self.tpm && medium.is_network();
+                let oem_strings =
+                    Vec::from_iter((!is_sealed).then(|| format!("{KERNEL_ARGUMENTS}{kernel_arguments}")));
+                // After the disks, so that an installed machine boots from one.
+                let network_boot_index = medium.is_network().then_some(u8::try_from(own_disks.len().max(1))?);
                 let http_boot = medium == Medium::Http;
                 (Boot::Firmware { firmware, network_boot_index, http_boot, oem_strings }, disks)
             }
@@ -178,7 +188,7 @@ impl HardwareArgs {
             Some(DiskBus::Ahci) => DiskDevice::Ahci,
         };
         disks.extend(own_disks.iter().skip(1).map(|path| further_disk(driver, path)));
-        if self.boot == Some(Medium::Disk) && matches!(boot, Boot::Firmware { .. }) {
+        if !matches!(self.boot, Some(Medium::Iso | Medium::Usb)) && matches!(boot, Boot::Firmware { .. }) {
             // For a mirror. OVMF drops the boot entries of disks without an index.
             disks.iter_mut().zip(0..).for_each(|(disk, index)| disk.boot_index = Some(index));
         }
@@ -228,7 +238,8 @@ fn boot_disks(
 ) -> Result<Vec<Disk>> {
     let image = |name: &str, artifact: &str| {
         let path = artifacts.directory.join(name);
-        check_exists(&path, &format!("{role} --artifact {artifact}")).map(|()| path)
+        check_exists(&path, &format!("{role} --artifact {artifact}{}", artifacts.arch.option()))
+            .map(|()| path)
     };
     let mut disks = match (medium, own_disk) {
         (Medium::Disk, Some(path)) => vec![Disk::existing(path)],
@@ -238,7 +249,7 @@ fn boot_disks(
         }
         (Medium::Iso | Medium::Usb, _) => {
             let device = if medium == Medium::Iso { DiskDevice::Cd } else { DiskDevice::UsbStick };
-            let image = image(&format!("{role}.iso"), "iso")?;
+            let image = image(&format!("{}.iso", artifacts.arch.qualify(role)), "iso")?;
             vec![data_disk(own_disk), Disk { device, ..Disk::read_only(image) }]
         }
         (Medium::Pxe | Medium::Http, _) => {
@@ -368,6 +379,7 @@ mod tests {
             std::fs::write(path(name), "").unwrap();
         }
         let artifacts = Artifacts {
+            arch: Arch::X86_64,
             directory: path(""),
             slot: path("slot.img"),
             initramfs: path("initramfs"),
@@ -375,7 +387,7 @@ mod tests {
             uml_kernel: path("linux"),
             cmdline: "slipway.root=ab".to_owned(),
         };
-        let program = QemuProgram { program: path("qemu"), tree: Some(path("")) };
+        let program = QemuProgram { is_arm64: false, program: path("qemu"), tree: Some(path("")) };
         (directory, artifacts, DriverSpec::Qemu { program, accelerator: Accelerator::Tcg })
     }
 

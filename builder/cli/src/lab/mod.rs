@@ -91,6 +91,7 @@ enum Verb {
     Down(LabArg),
     /// Run the supervisor of a lab
     #[command(hide = true)]
+    #[cfg(target_os = "linux")]
     Supervise {
         #[arg(long)]
         publish: Vec<u16>,
@@ -114,10 +115,12 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         Verb::Timeline(args) => timeline::run(&args, context),
         Verb::List => list::run(context),
         Verb::Down(args) => down::run(&args, context),
+        #[cfg(target_os = "linux")]
         Verb::Supervise { publish, directory } => supervise(&directory, &publish),
     }
 }
 
+#[cfg(target_os = "linux")]
 fn supervise(directory: &Path, publish: &[u16]) -> Result<()> {
     let images = lab_registry::ImageStore::of(directory);
     let registry = HostService {

@@ -63,7 +63,8 @@ impl Rehearsal<'_> {
 fn some_machines(plan: &Plan) -> Vec<String> {
     let mut chosen: Vec<&PlannedMachine> = Vec::new();
     for machine in &plan.machines {
-        let equal = chosen.iter().filter(|other| other.role == machine.role).count();
+        let equal =
+            chosen.iter().filter(|other| other.role == machine.role && other.arch == machine.arch).count();
         if !machine.parts.iter().eq([&Part::Worker]) || equal < WORKERS_MAX {
             chosen.push(machine);
         }

@@ -1,5 +1,6 @@
 //! Firmware that accepts only boot loaders with the user's Secure Boot key.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
@@ -15,16 +16,16 @@ const OWNER: &str = "2f1b7a3e-6a0c-4f0e-8a51-0d6f3c9be2a4";
 
 /// Enrols the key in the firmware of all machines with Secure Boot.
 pub fn enrol(spec: &LabSpec, dir: &LabDir, context: &Context) -> Result<()> {
-    let mut enrolled = None;
+    let mut enrolled = BTreeMap::new();
     for machine in spec.with_spares() {
         let Boot::Firmware { firmware: Firmware::Uefi { variables, secure_boot: true, .. }, .. } =
             &machine.boot
         else {
             continue;
         };
-        let content = match &enrolled {
-            Some(content) => content,
-            None => enrolled.insert(variables_with_key(variables, context)?),
+        let content = match enrolled.entry(variables) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(variables_with_key(variables, context)?),
         };
         let path = dir.uefi_variables(&machine.name);
         std::fs::write(&path, content).with_context(|| format!("writing {}", path.display()))?;

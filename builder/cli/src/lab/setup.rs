@@ -10,7 +10,7 @@ use fleet::cluster::description::PlannedMachine;
 use lab::{BalancerSpec, DriverSpec, ForwardSpec, LabName, LabSpec, MachineSpec, Network};
 use lab_registry::server as registry;
 use machine_config::link::Traffic;
-use machine_config::{Part, RoleName, time_server};
+use machine_config::{Arch, Part, RoleName, time_server};
 
 use super::artifacts::Artifacts;
 use super::hardware::{self, HardwareArgs};
@@ -29,6 +29,8 @@ pub const NODE_API: &str = "node-api/";
 pub struct LabOptions<'a> {
     pub name: LabName,
     pub driver: DriverSpec,
+    /// For the arm64 machines, if there are any.
+    pub emulator: Option<lab::QemuProgram>,
     /// These machines run under User-mode Linux, without `hardware`.
     pub under_uml: &'a [String],
     pub hardware: HardwareArgs,
@@ -46,7 +48,7 @@ pub struct LabOptions<'a> {
 pub fn describe(
     plan: &Plan,
     options: LabOptions<'_>,
-    artifacts: impl Fn(&RoleName) -> Result<Artifacts>,
+    artifacts: impl Fn(&RoleName, Arch) -> Result<Artifacts>,
 ) -> Result<LabSpec> {
     for name in options
         .only
@@ -81,15 +83,19 @@ pub fn describe(
     let mirror = format!("http://{}:{}", network.gateway, registry::PORT);
     let mut machines = Vec::new();
     for ((index, machine), cpu) in all.iter().zip(cpus) {
+        let emulator = options.emulator.clone().filter(|_| machine.arch == Arch::Arm64);
+        let own =
+            emulator.clone().map(|program| DriverSpec::Qemu { program, accelerator: lab::Accelerator::Tcg });
         let (driver, hardware) = match options.under_uml.contains(&machine.name.to_string()) {
+            true if own.is_some() => bail!("User-mode Linux cannot run the arm64 machine {}", machine.name),
             true => (&DriverSpec::Uml {}, &HardwareArgs::default()),
-            false => (&options.driver, &options.hardware),
+            false => (own.as_ref().unwrap_or(&options.driver), &options.hardware),
         };
         let is_qemu = matches!(driver, DriverSpec::Qemu { .. });
         let start = hardware.start(
             driver,
             &machine.role,
-            artifacts(&machine.role)?,
+            artifacts(&machine.role, machine.arch)?,
             options.data_disks.get(machine.name.as_str()).map_or(&[], Vec::as_slice),
             &format!(
                 "{} slipway.registry-mirror={mirror}",
@@ -111,6 +117,7 @@ pub fn describe(
             nic: hardware.nic(),
             bmc: hardware.bmc,
             tpm: hardware.tpm,
+            emulator,
             address: machine.address,
             // QEMU has several threads, which the host's scheduler places better.
             cpu: cpu.filter(|_| !is_qemu),
@@ -205,9 +212,10 @@ mod tests {
     use super::*;
     use crate::{demo, plan_of};
 
-    fn artifacts(_role: &RoleName) -> Result<Artifacts> {
+    fn artifacts(_role: &RoleName, arch: Arch) -> Result<Artifacts> {
         let file = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml");
         Ok(Artifacts {
+            arch,
             directory: "/nonexistent".into(),
             slot: file(),
             initramfs: file(),
@@ -219,6 +227,7 @@ mod tests {
 
     fn options(only: &[String]) -> LabOptions<'_> {
         LabOptions {
+            emulator: None,
             name: "demo".parse().unwrap(),
             driver: DriverSpec::Uml {},
             under_uml: &[],

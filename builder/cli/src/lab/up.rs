@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use fleet::cluster::create::create_with;
+use fleet::cluster::description::PlannedMachine;
 use fleet::cluster::private_file::{self, Readers};
 use fleet::cluster::{Plan, Secrets, git, keys};
 use jiff::Timestamp;
 use lab::{DriverSpec, LabDir, LabName, Labs, SupervisorGuard};
-use machine_config::Part;
 use machine_config::encryption::EncryptionKeys;
 use machine_config::kubernetes::NetworkPlugin;
+use machine_config::{Arch, Part};
 
 use super::artifacts::Artifacts;
 use super::hardware::HardwareArgs;
@@ -113,6 +114,13 @@ pub struct Args {
     pub(super) tap: Option<String>,
 }
 
+impl Args {
+    /// The machines and pools that the lab boots.
+    fn machines(&self, plan: &Plan) -> impl Iterator<Item = PlannedMachine> {
+        plan.recipients().filter(|it| self.only.is_empty() || self.only.contains(&it.name.to_string()))
+    }
+}
+
 /// Parses the name of a new lab. A cluster's directory is a likely mistake, so the error names the right option.
 fn lab_name(text: &str) -> Result<LabName, String> {
     if text.contains('/') || Path::new(text).join(DESCRIPTION).is_file() {
@@ -188,9 +196,11 @@ pub(super) fn boot(
     for (machine, disk) in &args.data_disk {
         data_disks.entry(machine.clone()).or_default().push(disk.clone());
     }
+    let has_arm64 = args.machines(&plan).any(|machine| machine.arch == Arch::Arm64);
     let options = LabOptions {
         name: name.clone(),
         driver: prepare(args, &plan, &images, &labs, context)?,
+        emulator: has_arm64.then(|| driver::emulator(context)).transpose()?,
         hardware: args.hardware.clone(),
         only: &args.only,
         under_uml: &args.uml,
@@ -201,9 +211,10 @@ pub(super) fn boot(
     };
     let timeout = Duration::from_secs(args.timeout.unwrap_or(match options.driver {
         DriverSpec::Qemu { accelerator: lab::Accelerator::Tcg, .. } => 1200,
+        _ if has_arm64 => 1200,
         _ => 300,
     }));
-    let spec = setup::describe(&plan, options, |role| Artifacts::read(&images, role))?;
+    let spec = setup::describe(&plan, options, |role, arch| Artifacts::read(&images, role, arch))?;
     let dir = labs.create(&spec)?;
     let cluster = match &args.cluster {
         Some(cluster) => absolute(cluster)?,
@@ -259,6 +270,7 @@ pub(super) fn boot(
 
 /// Chooses the driver, and downloads and builds what the lab needs.
 fn prepare(args: &Args, plan: &Plan, images: &Path, labs: &Labs, context: &Context) -> Result<DriverSpec> {
+    images::host::platform()?;
     let kind = args.hardware.driver(args.driver)?;
     let is_booted = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
     let machines = || plan.machines.iter().filter(|machine| is_booted(machine.name.as_str()));
@@ -271,7 +283,7 @@ fn prepare(args: &Args, plan: &Plan, images: &Path, labs: &Labs, context: &Conte
     }
     let builds = args.images.is_none() && images.ends_with(OUT) && !args.hardware.needs_media();
     let roles =
-        plan.recipients().filter(|it| is_booted(it.name.as_str())).map(|it| it.role.to_string()).collect();
+        args.machines(plan).filter(|it| it.arch == Arch::X86_64).map(|it| it.role.to_string()).collect();
     let refresh = builds.then(|| Refresh::plan(images, roles, labs, context)).transpose()?;
     // QEMU can be the first download.
     if let Some(refresh) = refresh.as_ref().filter(|_| !driver::is_surely_uml(kind)) {

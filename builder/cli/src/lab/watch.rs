@@ -12,6 +12,7 @@ use fleet::kubernetes::objects::{List, Node};
 use lab::{LabDir, Labs};
 use lab_boot::log::BootLog;
 use nix::sys::signal::{SigSet, Signal};
+#[cfg(target_os = "linux")]
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use progress::{Amount, Outcome, Task};
 use serde::Deserialize as _;
@@ -32,6 +33,7 @@ const TAIL: usize = 15;
 /// Ctrl-C, for polling.
 #[derive(Debug)]
 pub struct Interrupt {
+    #[cfg(target_os = "linux")]
     signals: SignalFd,
 }
 
@@ -44,12 +46,19 @@ impl Interrupt {
     pub fn listen() -> Result<Self> {
         let set = Self::set();
         set.thread_block().context("blocking signals")?;
+        #[cfg(target_os = "linux")]
         let signals = SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
             .context("listening for signals")?;
-        Ok(Self { signals })
+        Ok(Self {
+            #[cfg(target_os = "linux")]
+            signals,
+        })
     }
 
     fn received(&self) -> bool {
+        #[cfg(not(target_os = "linux"))]
+        return false;
+        #[cfg(target_os = "linux")]
         matches!(self.signals.read_signal(), Ok(Some(_)))
     }
 }

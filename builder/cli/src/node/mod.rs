@@ -55,6 +55,7 @@ use crate::Context;
 
 pub use running::Args as RunningArgs;
 pub use running::run as running;
+#[cfg(target_os = "linux")]
 pub(super) use target_args::load_cluster;
 
 /// Machines that are not in the lab of their cluster are shown, but are no failure.

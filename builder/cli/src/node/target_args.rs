@@ -231,6 +231,7 @@ fn only<'a>(labs: &[&'a ClusterLab]) -> Result<&'a ClusterLab> {
 }
 
 /// The machines of a cluster, which may run in a lab.
+#[cfg(target_os = "linux")]
 pub(crate) fn load_cluster(cluster: &Path) -> Result<Target> {
     Target::load(cluster, None, &[], &running::site(cluster)?)
 }

@@ -23,7 +23,7 @@ use crate::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Updates, made by `slipway build ROLE --artifact update`: one per role
+    /// Updates, made by `slipway build ROLE --artifact update`: one per role and architecture
     #[arg(value_name = "BUNDLE", required_unless_present_any = ["status", "build"])]
     bundles: Vec<PathBuf>,
     /// Only check whether the machines accept the update. With --all, print their order
@@ -62,9 +62,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let mut fleet = selected.fleet(context)?;
     for name in selected.names() {
         let machine = fleet.target.find(&name)?.clone();
-        let bundle = bundles.iter().find(|bundle| bundle.header().role == machine.role);
-        let bundle =
-            bundle.with_context(|| format!("{name} has the role {}: name its update", machine.role))?;
+        let bundle = runtime()?.block_on(fleet::rollout::upgrade::select(&fleet, &machine, &bundles))?;
         let outcome = match args.dry_run {
             true => runtime()?.block_on(check(MachineUpgrade { fleet: &fleet, machine: &machine, bundle })),
             false => runtime()?.block_on(self::upgrade(&mut fleet, &machine, bundle, args.force.guard())),
@@ -128,6 +126,7 @@ mod tests {
     #[test]
     fn a_failed_upgrade_is_shown_with_its_reason_and_log() {
         let upgrade = Upgrade {
+            arch: None,
             version: "1".to_owned(),
             generation: Some(1),
             phase: UpgradePhase::Failed,

@@ -13,6 +13,7 @@ use images::build::BuildContext;
 use images::bundle::Bundle;
 use images::emit::Medium;
 use images::make::{Order, make};
+use machine_config::Arch;
 
 use super::runtime;
 use crate::lab::Rehearsal;
@@ -57,16 +58,18 @@ impl BuildArgs {
     ) -> Result<Vec<Bundle>> {
         let plan = directory::read_plan(cluster, &context.catalog()?)?;
         let signer = Some(Arc::new(keys::load_signing_key(self.key.as_deref())?));
-        let order = Order { signer, ..order(&plan, Medium::Update, &self.out)? };
-        let mut build = prepare(&plan, minor, context)?;
-        build::use_lock(&mut build, cluster)?;
-        freshness::forget(&order)?;
-        make(&Arc::new(build), &order, &|_| ())?;
-        order
-            .roles
-            .iter()
-            .map(|role| Bundle::open(&self.out.join(role).join(format!("{role}.update"))))
-            .collect()
+        let mut bundles = Vec::new();
+        for (arch, roles) in build::roles_of(&plan) {
+            let order = Order { signer: signer.clone(), ..order(roles, Medium::Update, &self.out)? };
+            let mut build = prepare(&plan, minor, arch, context)?;
+            build::use_lock(&mut build, cluster)?;
+            freshness::forget(&order)?;
+            make(&Arc::new(build), &order, &|_| ())?;
+            for image in order.roles.iter().map(|role| arch.qualify(role)) {
+                bundles.push(Bundle::open(&self.out.join(&image).join(format!("{image}.update")))?);
+            }
+        }
+        Ok(bundles)
     }
 
     pub(super) fn rehearse(
@@ -79,13 +82,18 @@ impl BuildArgs {
         let images = self.rehearse_from.clone().unwrap_or_else(|| self.out.join("rehearsal"));
         if self.rehearse_from.is_none() {
             let plan = directory::read_plan(cluster, &context.catalog()?)?;
-            let order =
-                Order { components: Rehearsal::components()?, ..order(&plan, Medium::Disk, &images)? };
-            let mut older = prepare(&plan, minor, context)?;
-            if build::unlocked(&older).is_some() {
-                build::use_lock(&mut older, cluster)?;
+            let mut all = build::roles_of(&plan);
+            // The lab's own programs run on this computer.
+            all.entry(Arch::NATIVE).or_default();
+            for (arch, roles) in all {
+                let components = if arch == Arch::NATIVE { Rehearsal::components()? } else { Vec::new() };
+                let order = Order { components, ..order(roles, Medium::Disk, &images)? };
+                let mut older = prepare(&plan, minor, arch, context)?;
+                if build::unlocked(&older).is_some() {
+                    build::use_lock(&mut older, cluster)?;
+                }
+                make(&Arc::new(older), &order, &|_| ())?;
             }
-            make(&Arc::new(older), &order, &|_| ())?;
         }
         let upgraded = Rehearsal { cluster, images, key: self.key.as_deref() }.run(context, |lab, site| {
             let mut target = Target::load(lab, None, &[], site)?;
@@ -114,9 +122,9 @@ impl BuildArgs {
     }
 }
 
-fn order(plan: &Plan, medium: Medium, out: &Path) -> Result<Order> {
+fn order(roles: Vec<String>, medium: Medium, out: &Path) -> Result<Order> {
     Ok(Order {
-        roles: build::roles_of(plan),
+        roles,
         components: Vec::new(),
         media: vec![medium],
         out: out.to_owned(),
@@ -127,11 +135,12 @@ fn order(plan: &Plan, medium: Medium, out: &Path) -> Result<Order> {
 }
 
 /// With the cluster's settings, and this minor version of Kubernetes.
-fn prepare(plan: &Plan, minor: Option<&str>, context: &Context) -> Result<BuildContext> {
+fn prepare(plan: &Plan, minor: Option<&str>, arch: Arch, context: &Context) -> Result<BuildContext> {
     let mut build = context.build(context.options())?;
     if let Some(minor) = minor {
         build.profiles.use_kubernetes(minor)?;
     }
     build::add_settings(&mut build.profiles, plan)?;
+    build.profiles.use_arch(arch)?;
     Ok(build)
 }

@@ -13,6 +13,7 @@ use ::serve::dhcp::Subnet;
 use ::serve::{Drivers, Event, Machine, Machines, Ports, ServeError, Server, Settings};
 use anyhow::{Context as _, Result, anyhow};
 use fleet::cluster::{Plan, directory};
+use machine_config::Arch;
 use state::{Command, State};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use trust::enrolment::Code;
@@ -105,7 +106,7 @@ fn settings(args: &Args, plan: &Plan) -> Result<Settings> {
     let machines = plan.machines.iter().chain(&template).map(|machine| Machine {
         link: plan.network.of(machine).link,
         name: machine.name.to_string(),
-        role: machine.role.to_string(),
+        role: machine.arch.qualify(&machine.role),
         address: if Some(machine) == template.as_ref() { Ipv4Addr::UNSPECIFIED } else { machine.address },
         mac: machine.mac.or_else(|| given(machine.name.as_str())?.parse().ok()),
         uuid: machine.uuid,
@@ -163,8 +164,10 @@ fn problems(machines: &Machines, images: &Path) -> Vec<String> {
     roles.dedup();
     for role in roles {
         if !images.join(role).join("pxe/boot.ipxe").is_file() {
+            let (name, arch) = Arch::split(role);
+            let option = arch.option();
             problems.push(format!(
-                "no image for role {role} (build it with: slipway build {role} --artifact pxe, or unpack slipway-network-boot.tar.zst of a release)"
+                "no image for role {role} (build it with: slipway build {name}{option} --artifact pxe, or unpack slipway-network-boot.tar.zst of a release)"
             ));
         }
     }

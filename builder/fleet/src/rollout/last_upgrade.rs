@@ -61,7 +61,7 @@ impl LastUpgrade {
     pub(super) fn next(mut self, machines: &[Machine], systems: &Systems) -> (Self, bool) {
         let pending = machines.iter().filter(|machine| systems::is_pending(machine, systems));
         let changes: Vec<(&Machine, &System, &System)> =
-            pending.filter_map(|it| Some((it, it.system.as_ref().ok()?, systems.get(&it.role)?))).collect();
+            pending.filter_map(|it| Some((it, it.system.as_ref().ok()?, systems.get(&it.image)?))).collect();
         if changes.is_empty() {
             return (self, false);
         }

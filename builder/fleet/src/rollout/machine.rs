@@ -9,7 +9,8 @@ use semver::Version;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
     pub name: String,
-    pub role: String,
+    /// Its role, with the architecture if the machine is healthy: `worker` or `worker-arm64`.
+    pub image: String,
     pub parts: BTreeSet<Part>,
     /// The parts that work. The cluster lacks them while the machine restarts.
     pub serving: BTreeSet<Part>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{StreamExt as _, stream};
 use images::profile::Roles;
-use machine_config::Part;
+use machine_config::{Arch, Part};
 use node_api::Verb;
 use node_api::reply::{Etcd, EtcdMember, Network, Stage, Status, TrialPhase, Upgrade, UpgradePhase};
 use semver::Version;
@@ -61,7 +61,7 @@ async fn look(
     let is_known = versions.is_none_or(|versions| versions.contains_key(&machine.name));
     let mut found = Machine {
         name: machine.name.clone(),
-        role: machine.role.clone(),
+        image: machine.role.clone(),
         parts: parts.clone(),
         serving: BTreeSet::new(),
         is_leader: false,
@@ -129,6 +129,7 @@ async fn ask(
     ensure!(is_decided, "its new config is on trial");
     let upgrade: Upgrade = connection.document(&ApiRequest::new(Verb::Upgrade)).await?;
     ensure!(upgrade.phase != UpgradePhase::Trial, "its new system is on trial");
+    let image = image(machine, &upgrade)?;
     let Upgrade { version, generation, reason, .. } = upgrade;
     found.fixed = generation.is_none().then(|| reason.unwrap_or_default());
     let mut system = System { version, generation: generation.unwrap_or(0), kubernetes: None, etcd: None };
@@ -136,7 +137,14 @@ async fn ask(
         let Some(member) = etcd else { bail!("its etcd member is not in sync") };
         system.etcd = Some(member.version.parse().context("reading the version of etcd")?);
     }
+    found.image = image;
     Ok(system)
+}
+
+/// The name of the image that a machine runs.
+pub(super) fn image(machine: &node::Machine, upgrade: &Upgrade) -> Result<String> {
+    let arch = upgrade.arch.as_deref().map_or(Ok(Arch::X86_64), str::parse).map_err(anyhow::Error::msg)?;
+    Ok(arch.qualify(&machine.role))
 }
 
 /// The Kubernetes version of each Node's machine: all programs of an image have the same.

@@ -117,7 +117,7 @@ impl Simulated {
         let goal = match rng.u8(0..3) {
             0 => {
                 let roles =
-                    machines.iter().map(|machine| (machine.role.clone(), system(2, "1.37.0", "3.6.18")));
+                    machines.iter().map(|machine| (machine.image.clone(), system(2, "1.37.0", "3.6.18")));
                 Goal::Systems(roles.collect(), rng.usize(1..9))
             }
             1 => Goal::Configs(
@@ -143,7 +143,7 @@ impl Simulated {
     fn changed(&self, machine: &Machine) -> Machine {
         let mut machine = machine.clone();
         match &self.goal {
-            Goal::Systems(systems, _) => machine.system = Ok(systems[&machine.role].clone()),
+            Goal::Systems(systems, _) => machine.system = Ok(systems[&machine.image].clone()),
             Goal::Configs(serials, _) => machine.config = serials.get(&machine.name).copied(),
             Goal::Once(..) => {}
         }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use machine_config::Part;
+use machine_config::{Arch, Part};
 
 use super::machine::{Machine, System};
 use super::skew;
 
-/// The new system of each role.
+/// The new system of each role and architecture.
 pub type Systems = BTreeMap<String, System>;
 
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +24,7 @@ fn changes<'a>(machines: &'a [Machine], systems: &'a Systems) -> Vec<Change<'a>>
 
 fn change<'a>(machine: &'a Machine, systems: &'a Systems) -> Option<Change<'a>> {
     let from = machine.system.as_ref().ok()?;
-    let to = if machine.fixed.is_some() { from } else { systems.get(&machine.role)? };
+    let to = if machine.fixed.is_some() { from } else { systems.get(&machine.image)? };
     Some(Change { machine, from, to })
 }
 
@@ -41,10 +41,15 @@ impl Change<'_> {
 
 /// Reasons against the upgrade. Empty if it may start.
 pub fn objections(machines: &[Machine], systems: &Systems) -> Vec<String> {
-    let roles: BTreeSet<&String> =
-        machines.iter().filter(|machine| machine.fixed.is_none()).map(|machine| &machine.role).collect();
-    let missing = roles.into_iter().filter(|role| !systems.contains_key(*role));
-    let mut found: Vec<String> = missing.map(|role| format!("no update has the role {role}")).collect();
+    let has_update = |machine: &Machine| match machine.system {
+        Ok(_) => systems.contains_key(&machine.image),
+        Err(_) => systems.keys().any(|image| Arch::split(image).0 == machine.image),
+    };
+    let missing = machines.iter().filter(|machine| machine.fixed.is_none() && !has_update(machine));
+    let missing = BTreeSet::from_iter(missing.map(|machine| Arch::split(&machine.image)));
+    let mut found = Vec::from_iter(
+        missing.iter().map(|(role, arch)| format!("no update has the role {role} for {arch}")),
+    );
     let changes = changes(machines, systems);
     for change @ Change { machine, from, to } in &changes {
         if change.is_pending() && to.generation < from.generation {
@@ -83,7 +88,7 @@ pub fn left_out(machines: &[Machine], systems: &Systems) -> Vec<String> {
         let name = &machine.name;
         match (&machine.system, &machine.fixed) {
             (Err(why), _) => Some(format!("{name} is not healthy ({why})")),
-            (Ok(system), Some(why)) if system.version != systems.get(&machine.role)?.version => {
+            (Ok(system), Some(why)) if system.version != systems.get(&machine.image)?.version => {
                 Some(format!("{name} does not upgrade itself ({why})"))
             }
             _ => None,
@@ -98,7 +103,7 @@ pub fn state(machines: &[Machine], systems: &Systems) -> String {
         machine
             .system
             .as_ref()
-            .is_ok_and(|system| systems.get(&machine.role).is_some_and(|new| new.version == system.version))
+            .is_ok_and(|system| systems.get(&machine.image).is_some_and(|new| new.version == system.version))
     };
     let upgraded = machines.iter().filter(has_new).count();
     let problems = left_out(machines, systems);
@@ -125,7 +130,7 @@ pub(super) mod tests {
     pub fn machine(name: &str, parts: &[Part], system: System) -> Machine {
         Machine {
             name: name.to_owned(),
-            role: name.trim_end_matches(char::is_numeric).to_owned(),
+            image: name.trim_end_matches(char::is_numeric).to_owned(),
             parts: parts.iter().copied().collect(),
             serving: parts.iter().copied().collect(),
             is_leader: false,
@@ -228,7 +233,7 @@ pub(super) mod tests {
         let mut machines = cluster();
         for machine in machines.iter_mut().filter(|machine| !machine.parts.contains(&Part::Worker)) {
             machine.system =
-                Ok(System { version: systems(2)[&machine.role].version.clone(), ..of(1, Part::Lb) });
+                Ok(System { version: systems(2)[&machine.image].version.clone(), ..of(1, Part::Lb) });
         }
         assert_eq!(order(&machines, 1), "w1 w2 w3");
         change(&mut machines, "lb1", |machine| machine.system = no_answer());
@@ -269,5 +274,17 @@ pub(super) mod tests {
         let found = objections(&cluster(), &systems);
         assert!(found[0].contains("no update has the role lb"), "{found:?}");
         assert!(found.len() == 4 && found[1].starts_with("w1 runs 0.1.0+1"), "{found:?}");
+    }
+
+    #[test]
+    fn each_architecture_needs_its_own_update_unless_its_machine_is_silent() {
+        let worker = |name| machine(name, &[Part::Worker], of(1, Part::Worker));
+        let mut machines =
+            [worker("worker1"), Machine { image: "worker-arm64".to_owned(), ..worker("worker2") }];
+        assert_eq!(objections(&machines, &systems(2)), ["no update has the role worker for arm64"]);
+        let arm64 = Systems::from([("worker-arm64".to_owned(), of(2, Part::Worker))]);
+        assert_eq!(objections(&machines, &arm64), ["no update has the role worker for x86-64"]);
+        machines[0].system = Err("off".to_owned());
+        assert_eq!(objections(&machines, &arm64), [""; 0]);
     }
 }

@@ -35,7 +35,7 @@ pub(super) async fn check(fleet: &Fleet, systems: &Systems) -> Result<()> {
 fn objections(machines: &[Machine], systems: &Systems, failed: &[String]) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for machine in machines {
-        match (&machine.system, systems.get(&machine.role)) {
+        match (&machine.system, systems.get(&machine.image)) {
             (Err(why), _) => drop(found.insert(format!("{} is not healthy ({why})", machine.name))),
             (Ok(from), Some(to)) if systems::is_pending(machine, systems) => {
                 if failed.contains(&to.version) {

@@ -1,7 +1,7 @@
 //! Upgrades a whole cluster, with an update for each role.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
@@ -15,22 +15,21 @@ use super::machine::{Machine, System};
 use super::plan::Goal;
 use super::systems::{self, Systems};
 use super::unattended;
-use super::upgrade::{MachineUpgrade, Upgraded};
+use super::upgrade::{MachineUpgrade, Upgraded, select};
 use crate::recovery::snapshot;
 
 #[derive(Debug)]
 pub struct Updates {
-    /// By role.
-    bundles: BTreeMap<String, Bundle>,
+    bundles: Vec<Bundle>,
     systems: Systems,
 }
 
 impl Updates {
     pub fn new(bundles: Vec<Bundle>) -> Result<Self> {
-        let (mut by_role, mut systems) = (BTreeMap::new(), Systems::new());
-        for bundle in bundles {
+        let mut systems = Systems::new();
+        for bundle in &bundles {
             let header = bundle.header();
-            let role = header.role.clone();
+            let role = bundle.image();
             let version = |text: &Option<String>| {
                 let version = text.as_ref().map(|text| text.parse()).transpose();
                 version.with_context(|| format!("reading the versions in the update for {role}"))
@@ -41,10 +40,9 @@ impl Updates {
                 kubernetes: version(&header.kubernetes)?,
                 etcd: version(&header.etcd)?,
             };
-            systems.insert(role.clone(), system);
-            ensure!(by_role.insert(role.clone(), bundle).is_none(), "two updates have the role {role}");
+            ensure!(systems.insert(role.clone(), system).is_none(), "two updates have the role {role}");
         }
-        Ok(Self { bundles: by_role, systems })
+        Ok(Self { bundles, systems })
     }
 
     /// Says what [`Self::roll_out`] would do. Asks a machine of each role whether it accepts the update.
@@ -54,11 +52,12 @@ impl Updates {
 
     async fn preview_for(&self, fleet: &Fleet, machines: &[Machine], parallel: usize) -> Result<Preview> {
         let preview = Preview::of(machines, &Goal::Systems(self.systems.clone(), parallel))?;
-        let changed = preview.steps.iter().flatten().map(|name| fleet.target.find(name));
-        for (role, bundle) in &self.bundles {
-            if let Some(Ok(machine)) =
-                changed.clone().find(|machine| machine.as_ref().is_ok_and(|found| found.role == *role))
+        for bundle in &self.bundles {
+            let image = bundle.image();
+            if let Some(found) =
+                machines.iter().find(|it| it.image == image && systems::is_pending(it, &self.systems))
             {
+                let machine = fleet.target.find(&found.name)?;
                 let checking = || format!("offering the update to {}", machine.name);
                 MachineUpgrade { fleet, machine, bundle }.check().await.with_context(checking)?;
             }
@@ -93,13 +92,14 @@ impl Updates {
             if until.is_some_and(|until| Timestamp::now() >= until) {
                 return Err(Failure::Stop(WindowEnded.into()));
             }
-            let bundle = self.bundles.get(&machine.role).context("finding its update")?;
+            let bundle = select(fleet, machine, &self.bundles).await?;
             later.borrow_mut().retain(|name| *name != machine.name);
             let next = async {
                 let name = later.borrow_mut().pop_front()?;
                 let machine = fleet.target.find(&name).ok()?;
                 // After an error, the machine gets the update in its own turn.
-                MachineUpgrade { fleet, machine, bundle: self.bundles.get(&machine.role)? }.stage().await.ok()
+                let bundle = select(fleet, machine, &self.bundles).await.ok()?;
+                MachineUpgrade { fleet, machine, bundle }.stage().await.ok()
             };
             let outcome = MachineUpgrade { fleet, machine, bundle }.run_beside(next).await;
             outcome.with_context(|| format!("upgrading {}", machine.name)).map_err(Failure::Stop)

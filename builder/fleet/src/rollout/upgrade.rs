@@ -31,6 +31,23 @@ pub struct Upgraded {
     pub took: Duration,
 }
 
+/// Selects the update by the machine's role and architecture.
+pub async fn select<'a>(fleet: &Fleet, machine: &Machine, bundles: &'a [Bundle]) -> Result<&'a Bundle> {
+    let Machine { name, role, .. } = machine;
+    Ok(match Vec::from_iter(bundles.iter().filter(|it| it.header().role == *role))[..] {
+        [] => anyhow::bail!("{name} has the role {role}: name its update"),
+        // The machine refuses another architecture.
+        [only] => only,
+        _ => {
+            let image = super::observe::image(machine, &ask(&fleet.target, machine, Verb::Upgrade).await?)?;
+            bundles
+                .iter()
+                .find(|it| it.image() == image)
+                .with_context(|| format!("{name} needs {image}.update"))?
+        }
+    })
+}
+
 impl MachineUpgrade<'_> {
     /// Asks the machine whether it accepts the update, and which blocks it lacks. The machine stays as it is. Returns `None` if the
     /// machine runs the update already, perhaps still on trial.

@@ -26,8 +26,8 @@ pub enum OciError {
     Shape(String),
 }
 
-pub fn write(image: &Image) -> Result<Layout, OciError> {
-    let platform = Platform { architecture: "amd64".to_owned(), os: "linux".to_owned() };
+pub fn write(image: &Image, architecture: &str) -> Result<Layout, OciError> {
+    let platform = Platform { architecture: architecture.to_owned(), os: "linux".to_owned() };
     let config = json(
         "the config",
         &Config {
@@ -174,14 +174,14 @@ mod tests {
 
     #[test]
     fn an_image_reads_back_from_its_layout() {
-        let layout = write(&image()).unwrap();
+        let layout = write(&image(), "amd64").unwrap();
         assert_eq!(layout.len(), 4);
         assert_eq!(read(&layout).unwrap(), image());
     }
 
     #[test]
     fn an_altered_blob_is_refused() {
-        let mut layout = write(&image()).unwrap();
+        let mut layout = write(&image(), "amd64").unwrap();
         let (path, bytes) = layout.iter_mut().next().unwrap();
         let path = path.clone();
         bytes.push(b' ');
@@ -199,7 +199,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_index_is_read_or_refused(text in ".{0,200}") {
-            let mut layout = write(&image()).unwrap();
+            let mut layout = write(&image(), "amd64").unwrap();
             layout.insert("index.json".to_owned(), text.into_bytes());
             prop_assert!(read(&layout).is_err());
         }

@@ -57,7 +57,7 @@ fn make(
     inputs: &Inputs,
     writer: EntryWriter,
 ) -> Result<PathBuf> {
-    let name = component.name.as_str();
+    let name = &component.arch.qualify(&component.name);
     let reason = inputs.reason(last(context, name).as_ref());
     let task = context.progress.task("build", name, Amount::Unknown);
     task.message(&reason);

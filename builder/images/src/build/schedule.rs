@@ -49,7 +49,7 @@ pub(super) fn run(
     let task = context.progress.task("build", "components", Amount::Steps(total as u64));
     task.set(0);
     // Queues share these tools.
-    for tools in missing.iter().filter_map(|component| tool_set(&component.source)) {
+    for tools in missing.iter().filter_map(|component| tool_set(component)) {
         context.tools(tools)?;
     }
     let (started, used_before) = (Instant::now(), cpu::of_descendants());

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result};
 use image_format::manifest::{ImagePath, Manifest, Merged};
 use image_format::oci;
+use machine_config::Arch;
 
 use crate::build::Built;
 use crate::file_contents::FileContents;
@@ -27,6 +28,7 @@ pub const GENERATED: &str = "slipway";
 /// A role's root file system.
 #[derive(Debug, Clone)]
 pub struct Rootfs {
+    pub arch: Arch,
     pub role: Role,
     /// Builder version and a digest of the contents.
     pub version: String,
@@ -64,7 +66,7 @@ pub fn needs(roles: &[String], profiles: &Profiles) -> Result<BTreeSet<Component
     Ok(needed)
 }
 
-/// `replaced` has other contents for files of components.
+/// `replaced` has other contents for files of components, and further modules of the kernel.
 pub fn compose(
     role: &Role,
     profiles: &Profiles,
@@ -85,6 +87,11 @@ pub fn compose(
             let new = replaced.remove(path).map(|bytes| part.contents.add_bytes(bytes, node.mode));
             part.manifest.insert(path.clone(), new.unwrap_or_else(|| node.clone()))?;
         }
+        if name.as_str() == crate::make::KERNEL {
+            for (path, bytes) in replaced.extract_if(.., |path, _| path.as_str().contains("/kernel/")) {
+                part.manifest.insert(path, part.contents.add_bytes(bytes, 0o644))?;
+            }
+        }
         for (path, node) in part.manifest.iter() {
             if let Some(path) = path.as_str().strip_prefix(INITRAMFS).filter(|path| path.starts_with('/')) {
                 initramfs.insert(path.parse()?, node.clone()).with_context(composing)?;
@@ -100,8 +107,8 @@ pub fn compose(
             anyhow::bail!("role {}: {name} is listed in images, but has no [image] table", role.name);
         };
         let rootfs = stored(finished(built, &source.component)?);
-        let (part, image) =
-            pod_image::part(name, source, &rootfs).with_context(|| format!("composing pod image {name}"))?;
+        let (part, image) = pod_image::part(name, source, &rootfs, profiles.arch)
+            .with_context(|| format!("composing pod image {name}"))?;
         tree.add(name.as_str(), &policy::apply(name, &part.manifest)?).with_context(composing)?;
         contents.add_all(part.contents);
         images.insert(name.clone(), image);
@@ -118,7 +125,18 @@ pub fn compose(
     part.manifest.insert(format!("{}/{}", generated::HOME, sbom::FILE).parse()?, node)?;
     tree.add(GENERATED, &part.manifest).with_context(composing)?;
     contents.add_all(part.contents);
-    Ok(Rootfs { role: role.clone(), version, built, tree, initramfs, contents, images, sbom, packages })
+    Ok(Rootfs {
+        arch: profiles.arch,
+        role: role.clone(),
+        version,
+        built,
+        tree,
+        initramfs,
+        contents,
+        images,
+        sbom,
+        packages,
+    })
 }
 
 fn finished<'a>(built: &'a BTreeMap<ComponentName, Built>, name: &ComponentName) -> Result<&'a Built> {

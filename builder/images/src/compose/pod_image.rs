@@ -6,6 +6,7 @@
 use anyhow::{Result, ensure};
 use image_format::manifest::{ImagePath, Kind, Manifest, Node};
 use image_format::oci::{self, Image, Layer, Process};
+use machine_config::Arch;
 
 use super::Part;
 use crate::profile::ComponentName;
@@ -14,7 +15,12 @@ use crate::profile::component::ImageSource;
 const IMAGES: &str = "/usr/share/slipway/images";
 
 /// Returns the files and the image. `rootfs` has the files of the component inside.
-pub(super) fn part(name: &ComponentName, source: &ImageSource, rootfs: &Part) -> Result<(Part, Image)> {
+pub(super) fn part(
+    name: &ComponentName,
+    source: &ImageSource,
+    rootfs: &Part,
+    arch: Arch,
+) -> Result<(Part, Image)> {
     let program = source.entrypoint.first().map(String::as_str).unwrap_or_default();
     let found = program.parse().ok().and_then(|path: ImagePath| rootfs.manifest.resolve(&path));
     ensure!(
@@ -31,7 +37,7 @@ pub(super) fn part(name: &ComponentName, source: &ImageSource, rootfs: &Part) ->
     let image = Image { name: source.name.clone(), process: process(source), layer };
     let home: ImagePath = format!("{IMAGES}/{name}").parse()?;
     let mut part = Part { manifest: Manifest::new(), contents: rootfs.contents.clone() };
-    for (path, bytes) in oci::write(&image)? {
+    for (path, bytes) in oci::write(&image, arch.debian())? {
         let node = part.contents.add_bytes(bytes, 0o644);
         part.manifest.insert(home.join(&path)?, node)?;
     }

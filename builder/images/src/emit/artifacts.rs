@@ -1,6 +1,7 @@
 //! The index of a role's files, with the kernel command line of every machine.
 
 use image_format::artifacts::{Artifacts, Kernels};
+use machine_config::Arch;
 
 use super::artifact::Artifact as _;
 use super::initramfs::Initramfs;
@@ -22,7 +23,7 @@ use super::slot::{Slot, SlotImage};
 /// The other words from `slab_nomerge` on harden Debian's kernel: see kernel-config/README.md.
 const CMDLINE: &str = include_str!("cmdline.txt").trim_ascii_end();
 
-pub(super) fn describe(role: &str, version: &str, slot: &Slot) -> Artifacts {
+pub(super) fn describe(role: &str, version: &str, slot: &Slot, arch: Arch) -> Artifacts {
     Artifacts {
         role: role.to_owned(),
         version: version.to_owned(),
@@ -30,7 +31,10 @@ pub(super) fn describe(role: &str, version: &str, slot: &Slot) -> Artifacts {
         hash_offset: slot.hash_offset,
         slot: SlotImage::FILE.to_owned(),
         initramfs: Initramfs::FILE.to_owned(),
-        kernel: Kernels { x86_64: "../kernel/vmlinuz".to_owned(), um: "../kernel/linux-um".to_owned() },
+        kernel: Kernels {
+            linux: format!("../{}/vmlinuz", arch.qualify("kernel")),
+            um: "../kernel/linux-um".to_owned(),
+        },
         cmdline: format!("slipway.root={} {CMDLINE}", slot.root),
     }
 }
@@ -71,7 +75,7 @@ mod tests {
     fn the_index_reads_back_and_has_the_keys_that_the_lab_expects() {
         let superblock = Superblock { uuid: [0; 16], data_blocks: 2, salt: Vec::new() };
         let slot = Slot { root: Digest::of(b"root"), hash_offset: 4096, superblock };
-        let artifacts = describe("worker", "1", &slot);
+        let artifacts = describe("worker", "1", &slot, Arch::X86_64);
         let text = artifacts.to_json().unwrap();
         assert_eq!(Artifacts::from_json(text.as_bytes()).unwrap(), artifacts);
         for key in ["\"root-hash\"", "\"hash-offset\"", "\"x86-64\"", "\"cmdline\""] {

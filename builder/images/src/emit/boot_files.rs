@@ -11,6 +11,7 @@ use image_format::Digest;
 use image_format::contents::Contents as _;
 use image_format::manifest::Kind;
 use image_format::medium::{BIOS_LOADER, KERNEL, LOADER, SLOT};
+use machine_config::Arch;
 use trust::signing::SigningKey;
 
 use super::artifact::stored;
@@ -33,6 +34,7 @@ pub struct Kernel {
 #[derive(Debug, Clone)]
 pub struct BootFiles {
     pub role: String,
+    pub arch: Arch,
     pub version: String,
     /// Of new installations: the time of the build.
     pub generation: u64,
@@ -44,15 +46,21 @@ pub struct BootFiles {
     pub initramfs: PathBuf,
     /// systemd-boot.
     pub loader: PathBuf,
-    /// GRUB.
+    /// GRUB. Empty for arm64.
     pub bios_loader: PathBuf,
     /// The unified kernel image.
     pub uki: PathBuf,
     pub release: Option<Release>,
 }
 
-/// Kernel messages go to the screen and to the first serial port, which is also `/dev/console`.
-const CONSOLES: &str = "console=tty0 console=ttyS0,115200";
+fn consoles(arch: Arch) -> &'static str {
+    match arch {
+        // The last one is also `/dev/console`.
+        Arch::X86_64 => " console=tty0 console=ttyS0,115200",
+        // The firmware names the serial port. `ttyAMA0` would be the Bluetooth chip of a Raspberry Pi.
+        Arch::Arm64 => "",
+    }
+}
 
 impl BootFiles {
     /// Makes the unified kernel image of a role. Signed files are written to `signed`.
@@ -64,13 +72,18 @@ impl BootFiles {
         kernel: &Kernel,
         signed: &Path,
     ) -> Result<Self> {
-        let cmdline = format!("{} {CONSOLES}", image.artifacts.cmdline);
+        let arch = rootfs.arch;
+        let cmdline = format!("{}{}", image.artifacts.cmdline, consoles(arch));
         let (slot, initramfs) = (image.file(&image.artifacts.slot)?, image.file(&image.artifacts.initramfs)?);
         // systemd-boot sorts kernels by this version before their file names, which have the generation.
         let os_release = read_text(rootfs, "/etc/os-release")?.replace("VERSION_ID=", "SLIPWAY_VERSION=");
         let uki = Uki::new(tools, kernel, initramfs, &cmdline, &os_release)?;
         let uki = stored(store, &uki, &|_| ())?.path;
-        let loader = tools.file("usr/lib/systemd/boot/efi/systemd-bootx64.efi");
+        let loader = tools.loader(&format!("usr/lib/systemd/boot/efi/systemd-boot{}.efi", arch.efi()));
+        let bios_loader = match arch.has_bios() {
+            true => stored(store, &BiosLoader { tools }, &|_| ())?.path,
+            false => File::create(signed.join(BIOS_LOADER)).map(|_| signed.join(BIOS_LOADER))?,
+        };
         Ok(Self {
             role: image.artifacts.role.clone(),
             version: image.artifacts.version.clone(),
@@ -80,7 +93,8 @@ impl BootFiles {
             initramfs: initramfs.to_owned(),
             loader: signatures.apply(tools, &loader, LOADER, signed)?,
             uki: signatures.apply(tools, &uki, KERNEL, signed)?,
-            bios_loader: stored(store, &BiosLoader { tools }, &|_| ())?.path,
+            bios_loader,
+            arch,
             cmdline,
             kernel: kernel.clone(),
             release: None,

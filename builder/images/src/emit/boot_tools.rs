@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use machine_config::Arch;
 
 use crate::sandbox::Sandbox;
 
@@ -12,6 +13,9 @@ pub const TOOL_SET: &str = "boot";
 #[derive(Debug, Clone)]
 pub struct BootTools {
     tree: PathBuf,
+    pub(super) arch: Arch,
+    /// Has the boot loaders for `arch`.
+    loaders: PathBuf,
     helper: Option<PathBuf>,
 }
 
@@ -19,7 +23,17 @@ impl BootTools {
     /// `tree` is the unpacked tool set.
     #[must_use]
     pub fn new(tree: PathBuf) -> Self {
-        Self { tree, helper: None }
+        Self { loaders: tree.clone(), tree, arch: Arch::default(), helper: None }
+    }
+
+    #[must_use]
+    pub fn with_loaders(self, arch: Arch, loaders: PathBuf) -> Self {
+        Self { arch, loaders, ..self }
+    }
+
+    /// The host path of a file for the machines' architecture.
+    pub(super) fn loader(&self, path: &str) -> PathBuf {
+        self.loaders.join(path)
     }
 
     /// Sets the sandbox's helper program, for tests.

@@ -4,7 +4,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use flate2::Compression;
@@ -49,7 +49,7 @@ pub(super) fn write_vhd(files: &BootFiles, tools: &BootTools, directory: &Path) 
 pub(super) fn write_gce(files: &BootFiles, directory: &Path) -> Result<()> {
     let (raw, path) = (directory.join(RAW), directory.join("disk.tar.gz"));
     let write = || -> Result<()> {
-        write_raw(files, &raw)?;
+        write_raw(files, &[], &raw)?;
         let (mut header, size) = (tar::Header::new_gnu(), DISK_BYTES.next_multiple_of(1 << 30));
         header.set_size(size);
         header.set_mode(0o644);
@@ -72,13 +72,14 @@ fn convert(
     directory: &Path,
 ) -> Result<()> {
     let path = directory.join(RAW);
-    write_raw(files, &path).with_context(|| format!("writing {}", path.display()))?;
+    write_raw(files, &[], &path).with_context(|| format!("writing {}", path.display()))?;
     let (from, to) = (format!("/out/{RAW}"), format!("/out/{name}"));
     tools.run(&[&["qemu-img", "convert", "-f", "raw"], options, &[&from, &to]].concat(), &[], directory)?;
     Ok(())
 }
 
-fn write_raw(files: &BootFiles, path: &Path) -> Result<()> {
+/// `firmware` has further files for the boot partition.
+pub(super) fn write_raw(files: &BootFiles, firmware: &[(&str, PathBuf)], path: &Path) -> Result<()> {
     let id = |name: &str| Uuid::new_v5(&NAMESPACE, format!("{name} {}", files.root).as_bytes());
     let mut disk = File::options().read(true).write(true).create_new(true).open(path)?;
     disk.set_len(DISK_BYTES)?;
@@ -88,16 +89,21 @@ fn write_raw(files: &BootFiles, path: &Path) -> Result<()> {
     };
     disk::write_table(&mut disk, SECTOR_SIZE.into(), &guids)?;
 
-    let (mut loader, mut uki) = (open(&files.loader)?, open(&files.uki)?);
+    let (mut loaders, mut uki) = (vec![(files.arch.boot_loader(), open(&files.loader)?)], open(&files.uki)?);
+    for (name, file) in firmware {
+        loaders.push((name, open(file)?));
+    }
     let start = disk::start(&ESP);
     let mut volume = StreamSlice::new(&mut disk, start, start + ESP.bytes)?;
     let (volume_id, ..) = id("volume").as_fields();
-    esp::write_system(&mut volume, SECTOR_SIZE, &mut loader, files.generation, &mut uki, volume_id)
+    esp::write_system(&mut volume, SECTOR_SIZE, &mut loaders, files.generation, &mut uki, volume_id)
         .context("writing the boot partition")?;
 
-    let loader =
-        fs::read(&files.bios_loader).with_context(|| format!("reading {}", files.bios_loader.display()))?;
-    bios::write_core(&mut disk, &loader).and_then(|()| bios::write_boot_code(&mut disk, &loader))?;
+    if files.arch.has_bios() {
+        let loader = fs::read(&files.bios_loader)
+            .with_context(|| format!("reading {}", files.bios_loader.display()))?;
+        bios::write_core(&mut disk, &loader).and_then(|()| bios::write_boot_code(&mut disk, &loader))?;
+    }
 
     let mut slot = open(&files.slot)?;
     let size = slot.metadata()?.len();

@@ -11,7 +11,7 @@ use image_format::medium::KERNEL;
 
 use super::boot_files::{BootFiles, copy};
 use super::boot_tools::BootTools;
-use super::{disk, iso, pxe, update};
+use super::{disk, iso, pi4, pxe, update};
 
 /// What `slipway build --artifact` makes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -26,6 +26,8 @@ pub enum Medium {
     Vhd,
     /// The same disk for Google Cloud: disk.tar.gz
     Gce,
+    /// The same disk for a Raspberry Pi 4, untested on hardware: pi4.img
+    Pi4,
     /// CD and USB stick for UEFI and BIOS: ROLE.iso
     Iso,
     /// Network boot with iPXE: pxe/
@@ -53,6 +55,7 @@ impl Medium {
             Self::Vhdx => disk::write_as("vhdx", "subformat=dynamic,block_size=1M", files, tools, directory),
             Self::Vhd => disk::write_vhd(files, tools, directory),
             Self::Gce => disk::write_gce(files, directory),
+            Self::Pi4 => pi4::write(files, tools, directory),
             Self::Iso => iso::write(files, tools, directory),
             Self::Pxe => pxe::write(files, tools, directory),
             Self::Uki => copy(&files.uki, &directory.join(KERNEL)),

@@ -13,6 +13,7 @@ pub mod disk;
 mod initramfs;
 mod iso;
 mod media;
+mod pi4;
 mod publish;
 mod pxe;
 mod role;

@@ -9,6 +9,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use image_format::manifest::{Manifest, Node};
 use image_format::{Digest, cpio};
+use machine_config::Arch;
 
 use super::boot_files::{BootFiles, copy, open};
 use super::boot_tools::BootTools;
@@ -28,7 +29,7 @@ pub(super) fn write(files: &BootFiles, tools: &BootTools, directory: &Path) -> R
     copy(&files.kernel.image, &directory.join(KERNEL))?;
     let initrd = directory.join(INITRD);
     write_initrd(files, &initrd).with_context(|| format!("writing {}", initrd.display()))?;
-    for name in IPXE {
+    for name in if files.arch == Arch::Arm64 { &["ipxe-arm64.efi"][..] } else { &IPXE } {
         copy(&tools.file("usr/lib/ipxe").join(name), &directory.join(name))?;
     }
     let path = directory.join(SCRIPT);

@@ -62,7 +62,7 @@ pub fn role(store: &Store, rootfs: &Rootfs, progress: &dyn Fn(&str)) -> Result<R
     };
     let sizes = Sizes::measure(&role.name, tree, BufReader::new(slot_file), measured)?;
     sizes.check()?;
-    let mut index = describe(&role.name, version, &slot);
+    let mut index = describe(&role.name, version, &slot, rootfs.arch);
     index.cmdline.extend(role.kernel_arguments.iter().map(|argument| format!(" {argument}")));
     let files = vec![
         (SlotImage::FILE, Output::Stored(image.path)),

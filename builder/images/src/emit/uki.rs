@@ -2,7 +2,7 @@
 //!
 //! The command line has the slot's root hash, so one signature covers everything that a machine runs.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use image_format::medium;
@@ -16,7 +16,7 @@ use crate::build::inputs::Inputs;
 pub struct Uki<'a> {
     tools: &'a BootTools,
     /// Option of ukify and file.
-    files: Vec<(&'static str, &'a Path)>,
+    files: Vec<(&'static str, PathBuf)>,
     cmdline: &'a str,
     os_release: &'a str,
     inputs: Inputs,
@@ -31,8 +31,10 @@ impl<'a> Uki<'a> {
         cmdline: &'a str,
         os_release: &'a str,
     ) -> Result<Self> {
-        let mut files = vec![("linux", &*kernel.image), ("initrd", initramfs)];
-        files.extend(kernel.microcode.as_deref().map(|file| ("microcode", file)));
+        let stub = tools.loader(&format!("usr/lib/systemd/boot/efi/linux{}.efi.stub", tools.arch.efi()));
+        let mut files =
+            vec![("stub", stub), ("linux", kernel.image.clone()), ("initrd", initramfs.to_owned())];
+        files.extend(kernel.microcode.clone().map(|file| ("microcode", file)));
         let mut inputs = Inputs::new("uki 1");
         for (option, file) in &files {
             inputs.add(*option, std::fs::read(file).with_context(|| format!("reading {}", file.display()))?);
@@ -56,13 +58,14 @@ impl Artifact for Uki<'_> {
         let (directory, name) = (directory.context("no directory")?, name.context("no file name")?);
         let mut options = vec![
             format!("--output=/out/{}", name.display()),
+            format!("--efi-arch={}", self.tools.arch.efi()),
             format!("--cmdline={}", self.cmdline),
             format!("--os-release={}", self.os_release),
         ];
         let mut mounts = Vec::new();
         for (option, file) in &self.files {
             options.push(format!("--{option}=/in/{option}"));
-            mounts.push((*file, format!("/in/{option}")));
+            mounts.push((file.as_path(), format!("/in/{option}")));
         }
         let mounts: Vec<_> = mounts.iter().map(|(file, at)| (*file, at.as_str())).collect();
         let command: Vec<&str> =

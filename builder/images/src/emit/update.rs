@@ -5,7 +5,7 @@ use std::io::{self, BufReader, BufWriter, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use image_format::update::{Header, SignedHeader, X86_64, for_each_block, write_head};
+use image_format::update::{Header, SignedHeader, for_each_block, write_head};
 use image_format::{Digest, uki};
 use jiff::{SignedDuration, Timestamp};
 use trust::signing::SigningKey;
@@ -32,7 +32,7 @@ pub(super) fn write(files: &BootFiles, directory: &Path) -> Result<()> {
     let header = Header {
         role: files.role.clone(),
         version: files.version.clone(),
-        arch: X86_64.to_owned(),
+        arch: files.arch.to_string(),
         components: Some(components.clone()),
         generation,
         expires,
@@ -46,7 +46,7 @@ pub(super) fn write(files: &BootFiles, directory: &Path) -> Result<()> {
     };
     let signed = sign(&header, signer)?;
 
-    let path = directory.join(format!("{}.update", files.role));
+    let path = directory.join(format!("{}.update", files.arch.qualify(&files.role)));
     let writing = || format!("writing {}", path.display());
     let mut to = BufWriter::new(File::create(&path).with_context(writing)?);
     write_head(&mut to, &signed, &index).with_context(writing)?;
@@ -132,6 +132,7 @@ mod tests {
             root: Slot::read(&File::open(&slot).unwrap()).unwrap().root,
             cmdline: String::new(),
             slot,
+            arch: machine_config::Arch::X86_64,
             kernel: Kernel { image: PathBuf::new(), microcode: None },
             initramfs: PathBuf::new(),
             loader: PathBuf::new(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
+use machine_config::Arch;
 use progress::{Amount, Outcome};
 
 use crate::build::BuildContext;
@@ -34,9 +35,11 @@ pub struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
+    /// For x86-64.
     #[must_use]
     pub fn all(profiles: &'a Profiles) -> Self {
-        Self { components: profiles.components.values().collect(), tools: profiles.tools.values().collect() }
+        let tools = profiles.tools.values().filter(|set| Arch::split(set.name.as_str()).1 == Arch::X86_64);
+        Self { components: profiles.components.values().collect(), tools: tools.collect() }
     }
 
     /// All that a release is made of, and all that its users can build and boot. Nothing of Slipway's own tests.
@@ -47,7 +50,10 @@ impl<'a> Sources<'a> {
             .map(|name| name.parse())
             .chain(profiles.optional_components().cloned().map(Ok));
         let components = components.collect::<Result<Vec<_>, _>>()?;
-        Self::named(profiles, &roles, &components, &RELEASE_TOOLS.map(str::to_owned))
+        let tools = BTreeSet::from_iter(
+            RELEASE_TOOLS.into_iter().flat_map(|name| [name.to_owned(), profiles.arch.qualify(name)]),
+        );
+        Self::named(profiles, &roles, &components, &Vec::from_iter(tools))
     }
 
     /// The components of roles, more components, the tools that build them, and more tools.
@@ -69,8 +75,7 @@ impl<'a> Sources<'a> {
 
     /// Only the tools that build these components.
     pub fn of(profiles: &'a Profiles, components: Vec<&'a Component>) -> Result<Self> {
-        let names: BTreeSet<&str> =
-            components.iter().filter_map(|component| tool_set(&component.source)).collect();
+        let names: BTreeSet<&str> = components.iter().filter_map(|component| tool_set(component)).collect();
         let tools = names.into_iter().map(|name| profiles.tool_set(name)).collect::<Result<_>>()?;
         Ok(Self { components, tools })
     }
@@ -118,6 +123,7 @@ pub(crate) fn download_except_go(build: &BuildContext, sources: &Sources<'_>) ->
 
 /// Unpacks a tool set. Missing packages are downloaded, except offline.
 pub fn tools(build: &BuildContext, name: &str) -> Result<PathBuf> {
+    host::platform()?;
     let sources = Sources { components: Vec::new(), tools: vec![build.profiles.tool_set(name)?] };
     if missing_bytes(build, &sources)? > 0 {
         // The programs of the other sets run on the host.

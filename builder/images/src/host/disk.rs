@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use indicatif::HumanBytes;
-use rustix::fs::{StatVfsMountFlags, statvfs};
+use rustix::fs::statvfs;
 
 use super::Work;
 use crate::build::BuildContext;
@@ -50,8 +50,11 @@ pub(super) fn obstacles(build: &BuildContext, missing: &[&Component], work: Work
                 HumanBytes(needed)
             ));
         }
-        let compiles = missing.iter().any(|component| component.cpu_seconds > 0);
-        if path == store && compiles && disk.f_flag.contains(StatVfsMountFlags::NOEXEC) {
+        #[cfg(target_os = "linux")]
+        if path == store
+            && missing.iter().any(|it| it.cpu_seconds > 0)
+            && disk.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC)
+        {
             obstacles
                 .push(format!("{} is mounted with noexec, but has the compilers: {remedy}", path.display()));
         }

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use indicatif::HumanBytes;
+use machine_config::Arch;
 
 use crate::build::BuildContext;
 use crate::profile::{Component, ComponentName, Source};
@@ -46,7 +47,7 @@ pub fn check<'a>(build: &'a BuildContext, work: Work<'_>) -> Result<Vec<&'a Comp
     }
     missing.extend(build.missing(&known)?);
 
-    let is_compiled = |it: &&Component| tool_set(&it.source).is_some() || matches!(it.source, Source::Go(_));
+    let is_compiled = |it: &&Component| tool_set(it).is_some() || matches!(it.source, Source::Go(_));
     if work.runs_tools || missing.iter().any(is_compiled) {
         obstacles.extend(sandbox(build).err().map(|error| format!("{error:#}")));
     }
@@ -59,14 +60,22 @@ pub fn check<'a>(build: &'a BuildContext, work: Work<'_>) -> Result<Vec<&'a Comp
     Ok(missing)
 }
 
+/// Fails unless the locked tools run on this computer.
+pub fn platform() -> Result<()> {
+    ensure!(cfg!(all(target_os = "linux", target_arch = "x86_64")), "builds and labs need Linux on x86-64");
+    Ok(())
+}
+
 /// Fails unless this user can enter the sandbox.
 pub fn sandbox(build: &BuildContext) -> Result<()> {
+    platform()?;
     let work = tempfile::tempdir_in(build.store.root().join("tmp"))?;
     Ok(Sandbox::new(work.path())?.probe()?)
 }
 
+/// Whether it needs the host's Rust.
 fn is_rust(component: &Component) -> bool {
-    matches!(component.source, Source::Cargo(_))
+    matches!(component.source, Source::Cargo(_)) && component.arch == Arch::X86_64
 }
 
 fn memory_obstacle(missing: &[&Component], usable: Option<u64>) -> Option<String> {

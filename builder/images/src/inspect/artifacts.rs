@@ -59,7 +59,7 @@ impl ArtifactsReport {
         let initramfs = InitramfsReport::read(&open(&index.initramfs)?)
             .with_context(|| format!("reading {}", index.initramfs))?;
         let sizes = serde_json::from_slice(&read(size::FILE)?).context("parsing the size report")?;
-        let kernels = [&index.kernel.x86_64, &index.kernel.um];
+        let kernels = [&index.kernel.linux, &index.kernel.um];
         let kernels = kernels.into_iter().filter(|path| directory.join(path).is_file()).cloned().collect();
         Ok(Self { index, slot, initramfs, sizes, kernels })
     }

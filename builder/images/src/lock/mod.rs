@@ -11,6 +11,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use image_format::Digest;
+use machine_config::Arch;
 use serde::{Deserialize, Serialize};
 
 use crate::profile::{Component, ComponentName, Source, Suite, ToolSet, ToolSetName};
@@ -95,7 +96,7 @@ pub struct LockedSet {
     pub packages: Vec<PackageId>,
 }
 
-/// `name`, or `name version` if the lock has several versions.
+/// `name`, or `name version` if the lock has several versions. Names for arm64 end with `:arm64`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PackageId(String);
@@ -106,7 +107,7 @@ pub struct PackageId(String);
 pub struct LockedPackage {
     pub name: String,
     pub version: String,
-    /// `amd64` or `all`.
+    /// `amd64`, `arm64` or `all`.
     pub architecture: String,
     pub suite: Suite,
     /// `name version` of the source package.
@@ -116,6 +117,18 @@ pub struct LockedPackage {
     /// In bytes.
     pub size: u64,
     pub sha256: Digest,
+}
+
+impl LockedPackage {
+    /// As dpkg names it on x86-64.
+    #[must_use]
+    pub fn full_name(&self) -> String {
+        if self.architecture == Arch::Arm64.debian() {
+            format!("{}:{}", self.name, self.architecture)
+        } else {
+            self.name.clone()
+        }
+    }
 }
 
 /// The resolved packages of a component or tool set.
@@ -136,13 +149,13 @@ impl Lock {
         let packages: BTreeSet<LockedPackage> =
             tools.values().chain(components.values()).flat_map(|set| set.packages.iter().cloned()).collect();
         let packages: Vec<LockedPackage> = packages.into_iter().collect();
-        let mut versions: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut versions: BTreeMap<String, usize> = BTreeMap::new();
         for package in &packages {
-            *versions.entry(&package.name).or_default() += 1;
+            *versions.entry(package.full_name()).or_default() += 1;
         }
-        let id = |package: &LockedPackage| match versions.get(package.name.as_str()) {
-            Some(1) => PackageId(package.name.clone()),
-            _ => PackageId(format!("{} {}", package.name, package.version)),
+        let id = |package: &LockedPackage| match versions.get(&package.full_name()) {
+            Some(1) => PackageId(package.full_name()),
+            _ => PackageId(format!("{} {}", package.full_name(), package.version)),
         };
         let locked = |set: Resolution| LockedSet {
             inputs: set.inputs,
@@ -214,15 +227,18 @@ impl Lock {
         };
         self.packages
             .iter()
-            .find(|package| package.name == name && version.is_none_or(|version| package.version == version))
+            .filter(|package| name.starts_with(&package.name))
+            .find(|package| {
+                package.full_name() == name && version.is_none_or(|version| package.version == version)
+            })
             .with_context(|| format!("the lock lacks the package {:?}: run `slipway lock`", id.0))
     }
 
     /// The packages of a component. Fails if the profile changed since the lock was made.
     pub fn component_packages(&self, component: &Component) -> Result<Vec<&LockedPackage>> {
         let Some(inputs) = component_inputs(component)? else { return Ok(Vec::new()) };
-        let set = self.components.get(&component.name);
-        self.set_packages(set, inputs, || format!("component {}", component.name))
+        let name = name_in_lock(component)?;
+        self.set_packages(self.components.get(&name), inputs, || format!("component {name}"))
     }
 
     /// The packages of a tool set. Fails if the profile changed since the lock was made.
@@ -241,6 +257,12 @@ impl Lock {
         let set = set.with_context(|| format!("the lock is older than {}: run `slipway lock`", name()))?;
         set.packages.iter().map(|id| self.package(id)).collect()
     }
+}
+
+/// Only Debian's packages differ between architectures.
+fn name_in_lock(component: &Component) -> Result<ComponentName> {
+    let arch = renew::suite_of(component).map(|_| component.arch).unwrap_or_default();
+    Ok(arch.qualify(&component.name).parse()?)
 }
 
 /// The digest of a component's requirements for the lock, if it has any.
@@ -271,6 +293,7 @@ pub fn component_inputs(component: &Component) -> Result<Option<Digest>> {
 #[must_use]
 pub fn tool_inputs(tools: &ToolSet) -> Digest {
     let key = packages_key(&tools.suite, &tools.packages);
+    let key = tools.arm64_packages.iter().fold(key, |key, package| key.field("arm64", package));
     key.field("go-toolchain", tools.go_toolchain.as_deref().unwrap_or_default()).finish()
 }
 
@@ -303,6 +326,7 @@ mod tests {
 
     fn tools(packages: &[&str]) -> ToolSet {
         ToolSet {
+            arm64_packages: Vec::new(),
             name: "cc".parse().unwrap(),
             path: PathBuf::from("cc.toml"),
             description: String::new(),

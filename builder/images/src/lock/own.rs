@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use image_format::Digest;
+use machine_config::Arch;
 use progress::{Amount, Outcome};
 use serde::Serialize;
 
 pub(crate) use super::go_patches::UPSTREAMS;
 use super::go_patches::{self, Go};
 use super::renew::{Archive, resolve, suite_of};
-use super::{Lock, LockedGo, LockedModule, LockedSuite, Resolution, component_inputs};
+use super::{Lock, LockedGo, LockedModule, LockedSuite, Resolution, component_inputs, name_in_lock};
 use crate::build::BuildContext;
 use crate::profile::{Component, ComponentName, Profiles, Suite};
 use crate::{compose, fetch, gomod};
@@ -68,11 +69,18 @@ fn digest(lock: &Lock) -> Result<Digest> {
 }
 
 /// Renews the lock in `cluster`, except for the components in `keep`. `build` has Slipway's lock. `keys` may sign the archive
-/// besides Debian's.
-pub fn renew(mut build: BuildContext, cluster: &Path, keep: &[String], keys: &[PathBuf]) -> Result<Report> {
+/// besides Debian's. Without `has_arm64`, the lock has no packages for such machines: many mirrors of one's own lack them.
+pub fn renew(
+    mut build: BuildContext,
+    cluster: &Path,
+    keep: &[String],
+    keys: &[PathBuf],
+    has_arm64: bool,
+) -> Result<Report> {
     let (shipped, stored) = (build.lock.clone(), load(cluster)?);
     let (base, shipped_profiles) = (Some(digest(&shipped)?), build.profiles.clone());
-    let debian = from_debian(&shipped_profiles)?;
+    let foreign = if has_arm64 { for_arm64(&shipped_profiles)? } else { Vec::new() };
+    let mut debian = from_debian(&shipped_profiles)?;
     let names: Vec<&str> = UPSTREAMS
         .iter()
         .map(|it| it.name)
@@ -82,6 +90,7 @@ pub fn renew(mut build: BuildContext, cluster: &Path, keep: &[String], keys: &[P
     if let Some(unknown) = keep.iter().find(|name| !names.contains(&name.as_str())) {
         anyhow::bail!("{unknown} is not renewed anyway; these are: {}", names.join(", "));
     }
+    debian.extend(&foreign);
     if stored.as_ref().is_some_and(|own| own.base == base) {
         apply(&mut build, cluster)?;
     }
@@ -93,8 +102,7 @@ pub fn renew(mut build: BuildContext, cluster: &Path, keep: &[String], keys: &[P
     let mut profiles = shipped_profiles.clone();
     go_patches::apply(&mut profiles, &modules, &build.store)?;
     for (name, set) in &mut components {
-        let component = profiles.component(name)?;
-        if suite_of(component).is_none() {
+        if let Some(component) = profiles.components.get(name).filter(|it| suite_of(it).is_none()) {
             set.inputs = component_inputs(component)?.unwrap_or(set.inputs);
         }
     }
@@ -127,6 +135,14 @@ fn from_debian(profiles: &Profiles) -> Result<Vec<&Component>> {
         .collect())
 }
 
+pub(super) fn for_arm64(profiles: &Profiles) -> Result<Vec<Component>> {
+    let with_modules = || profiles.extensions.values().filter(|it| it.compiles_modules());
+    let all = from_debian(profiles)?
+        .into_iter()
+        .filter(|it| !with_modules().any(|other| other.components.contains(&it.name)));
+    Ok(all.map(|component| component.for_arch(Arch::Arm64)).collect())
+}
+
 struct Renewal<'a> {
     /// Has the pins until now.
     build: &'a BuildContext,
@@ -154,17 +170,25 @@ impl Renewal<'_> {
             Archive::open(profiles, Some(before.clone()), store, options.mirror.find()?, progress)?;
         self.keys.iter().try_for_each(|key| archive.trust(key))?;
         archive.add_areas_of(components.iter().copied());
-        let (universe, read) = archive.read(components.iter().copied().filter_map(suite_of).collect())?;
         let sets = lock.components.iter().map(|(name, set)| Ok((name.clone(), lock.resolution(set)?)));
         let mut sets: BTreeMap<_, _> = sets.collect::<Result<_>>()?;
-        for component in components {
-            let packages = self.attempt(component.name.as_str(), || resolve(&universe, component));
-            if let Some((inputs, packages)) = component_inputs(component)?.zip(packages) {
-                sets.insert(component.name.clone(), Resolution { inputs, packages });
+        let (mut read, mut wanted) =
+            (BTreeMap::new(), BTreeSet::from_iter(profiles.components.keys().cloned()));
+        for arch in Arch::ALL {
+            let components = components.iter().copied().filter(|it| it.arch == arch);
+            let (universe, suites) = archive.read(components.clone().filter_map(suite_of).collect(), arch)?;
+            read.extend(suites);
+            for component in components {
+                let name = name_in_lock(component)?;
+                let packages = self.attempt(component.name.as_str(), || resolve(&universe, component));
+                if let Some((inputs, packages)) = component_inputs(component)?.zip(packages) {
+                    sets.insert(name.clone(), Resolution { inputs, packages });
+                }
+                wanted.insert(name);
             }
         }
         // The description may have lost an extension.
-        sets.retain(|name, _| profiles.components.contains_key(name));
+        sets.retain(|name, _| wanted.contains(name));
         let mut suites = lock.suites.clone();
         for (name, mut suite) in read {
             let sources = [Some(shipped), Some(lock).filter(|_| !self.kept.is_empty())];
@@ -238,7 +262,7 @@ fn versions(lock: &Lock, shipped: &Profiles, debian: &[&Component]) -> Result<Ve
             &version,
         );
     }
-    for set in debian.iter().filter_map(|component| lock.components.get(&component.name)) {
+    for set in debian.iter().filter_map(|component| lock.components.get(&name_in_lock(component).ok()?)) {
         for package in lock.resolution(set)?.packages {
             add(crate::sbom::tracked_source(&package).0, &package.version);
         }

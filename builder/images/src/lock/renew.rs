@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::{Lock, LockedGo, LockedPackage, LockedSuite, Resolution, component_inputs, tool_inputs};
+use super::{
+    Lock, LockedGo, LockedPackage, LockedSuite, Resolution, component_inputs, name_in_lock, own, tool_inputs,
+};
 use crate::deb::index::{self, Candidate};
 use crate::deb::release::{self, Release};
 use crate::deb::resolve::Universe;
@@ -15,6 +17,7 @@ use crate::profile::{Component, Profiles, Source, Suite, ToolSet};
 use crate::store::{Downloader, RemoteFile, Store};
 use anyhow::Context as _;
 use jiff::Timestamp;
+use machine_config::Arch;
 use pgp::composed::SignedPublicKey;
 use progress::{Amount, Outcome, Progress};
 
@@ -40,20 +43,28 @@ pub fn renew(
     let mut archive =
         Archive::open(profiles, Lock::load(&profiles.lock_path()).ok(), store, servers, progress)?;
     archive.add_areas_of(profiles.components.values());
-    let (universe, suites) = archive.read(suites_of(profiles))?;
+    let (universe, suites) = archive.read(suites_of(profiles), Arch::X86_64)?;
+    let cross_tools = Vec::from_iter(profiles.tools.values().filter(|set| !set.arm64_packages.is_empty()));
+    let foreign = if cross_tools.is_empty() { Vec::new() } else { own::for_arm64(profiles)? };
+    let names = cross_tools.iter().map(|set| set.suite.clone()).chain(foreign.iter().filter_map(suite_of));
+    let (arm64, _) = archive.read(names.collect(), Arch::Arm64)?;
     let mut tools = BTreeMap::new();
     for set in profiles.tools.values() {
-        let packages = universe
+        let mut packages = universe
             .closure(&set.suite, &set.packages)
             .with_context(|| format!("resolving the tool set {}", set.name))?;
+        for name in &set.arm64_packages {
+            packages.insert(arm64.package(&set.suite, name)?.package.clone());
+        }
         tools.insert(set.name.clone(), Resolution { inputs: tool_inputs(set), packages });
     }
     let mut components = BTreeMap::new();
-    for component in profiles.components.values() {
+    for component in profiles.components.values().chain(&foreign) {
         let Some(inputs) = component_inputs(component)? else { continue };
-        let packages = resolve(&universe, component);
-        let packages = packages.with_context(|| format!("resolving the component {}", component.name))?;
-        components.insert(component.name.clone(), Resolution { inputs, packages });
+        let name = name_in_lock(component)?;
+        let packages = resolve(if component.arch == Arch::Arm64 { &arm64 } else { &universe }, component);
+        let packages = packages.with_context(|| format!("resolving the component {name}"))?;
+        components.insert(name, Resolution { inputs, packages });
     }
     let mut go = None;
     for set in profiles.tools.values() {
@@ -166,12 +177,14 @@ impl<'a> Archive<'a> {
     pub(super) fn read(
         &self,
         names: BTreeSet<Suite>,
+        arch: Arch,
     ) -> anyhow::Result<(Universe, BTreeMap<Suite, LockedSuite>)> {
         let (mut universe, mut suites) = (Universe::default(), BTreeMap::new());
         for suite in names {
             for part in [Some(suite.clone()), suite.security()].into_iter().flatten() {
-                let (locked, candidates) =
-                    self.read_suite(&part).with_context(|| format!("reading the suite {part}"))?;
+                let (locked, candidates) = self
+                    .read_suite(&part, arch.debian())
+                    .with_context(|| format!("reading the suite {part}"))?;
                 universe.add(suite.clone(), candidates);
                 suites.insert(part, locked);
             }
@@ -180,7 +193,7 @@ impl<'a> Archive<'a> {
     }
 
     /// Verifies a suite's signature and reads its list of packages.
-    fn read_suite(&self, suite: &Suite) -> anyhow::Result<(LockedSuite, Vec<Candidate>)> {
+    fn read_suite(&self, suite: &Suite, arch: &str) -> anyhow::Result<(LockedSuite, Vec<Candidate>)> {
         let progress = self.progress;
         let task = progress.task("read", suite.as_str(), Amount::Unknown);
         let urls = |path: &str| self.servers.urls_at(suite, &[self.now], path);
@@ -193,14 +206,14 @@ impl<'a> Archive<'a> {
         }
         let mut candidates = Vec::new();
         for &area in AREAS.iter().chain(self.more_areas) {
-            let list = release.file(&format!("{area}/binary-amd64/Packages.xz"));
+            let list = release.file(&format!("{area}/binary-{arch}/Packages.xz"));
             // Archives of one's own often have only `main`.
             if area != "main" && list.is_err() {
                 continue;
             }
             let (digest, size) = list?;
             // Mirrors keep files under their digest while an update replaces the plain names.
-            let path = format!("dists/{suite}/{area}/binary-amd64/by-hash/SHA256/{digest}");
+            let path = format!("dists/{suite}/{area}/binary-{arch}/by-hash/SHA256/{digest}");
             let name = format!("package list of {suite}/{area}");
             let list = RemoteFile { urls: urls(&path), name, digest, size };
             self.downloader.fetch(&list, &|_| ())?;

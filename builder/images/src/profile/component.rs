@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use machine_config::Arch;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
@@ -20,6 +21,7 @@ pub struct Component {
     /// CPU time of a first build, for the order of builds and the time that they announce.
     pub cpu_seconds: u32,
     pub source: Source,
+    pub arch: Arch,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -179,6 +181,19 @@ pub struct LinuxImageSource {
     /// Directories or modules to leave out of the initramfs, although they are in one of its directories.
     #[serde(default)]
     pub not_in_initramfs: Vec<String>,
+    #[serde(default, skip_serializing)]
+    pub arm64: OtherKernel,
+}
+
+/// `[linux-image.arm64]`
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct OtherKernel {
+    /// Entries of the other lists that this kernel lacks.
+    pub without: Vec<String>,
+    /// Additions to the lists.
+    pub keep: Vec<String>,
+    pub initramfs: Vec<String>,
 }
 
 impl LinuxImageSource {
@@ -397,6 +412,7 @@ impl Component {
         }
         Ok(Self {
             name,
+            arch: Arch::default(),
             directory: directory.to_path_buf(),
             description: raw.description,
             version: raw.version,

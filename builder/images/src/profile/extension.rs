@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use image_format::disk::SLOT_A;
-use machine_config::Part;
 use machine_config::service::ServiceSpec;
+use machine_config::{Arch, Part};
 use serde::Deserialize;
 
 use super::component::{DebSource, FilesSource, ModulesSource};
@@ -82,6 +82,7 @@ impl Extension {
                 license: raw.license.clone().unwrap_or_else(|| "NOASSERTION".to_owned()),
                 cpu_seconds: if matches!(source, Source::Modules(_)) { 500 } else { 0 },
                 source,
+                arch: Arch::default(),
             });
         }
         raw.components.extend(defined_components.iter().map(|component| component.name.clone()));

@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use machine_config::Arch;
 use machine_config::service::ServiceSpec;
 use serde::de::DeserializeOwned;
 
 pub mod addon;
+mod arch;
 pub mod component;
 pub mod extension;
 mod kubernetes;
@@ -28,6 +30,7 @@ pub use tools::ToolSet;
 pub struct Profiles {
     /// The directory with `profiles/` and `kernel-config/`.
     pub root: PathBuf,
+    pub arch: Arch,
     pub components: BTreeMap<ComponentName, Component>,
     pub tools: BTreeMap<ToolSetName, ToolSet>,
     /// With includes resolved.
@@ -117,6 +120,7 @@ impl Profiles {
         }
         let mut loaded = Self {
             root: root.to_path_buf(),
+            arch: Arch::default(),
             components,
             tools,
             roles,

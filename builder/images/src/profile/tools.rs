@@ -17,6 +17,8 @@ pub struct ToolSet {
     pub suite: Suite,
     /// Packages without their dependencies.
     pub packages: Vec<String>,
+    /// Libraries and boot loaders for arm64. Their dependencies are not locked.
+    pub arm64_packages: Vec<String>,
     /// Links that maintainer scripts would create.
     pub links: Vec<ToolLink>,
     /// Directories left out of the unpacked tree.
@@ -39,6 +41,8 @@ struct RawToolSet {
     #[serde(default)]
     suite: Suite,
     packages: Vec<String>,
+    #[serde(default)]
+    arm64_packages: Vec<String>,
     #[serde(default, rename = "link")]
     links: Vec<ToolLink>,
     #[serde(default)]
@@ -61,6 +65,7 @@ impl ToolSet {
             description: raw.description,
             suite: raw.suite,
             packages: raw.packages,
+            arm64_packages: raw.arm64_packages,
             links: raw.links,
             leave_out: raw.leave_out,
             go_toolchain: raw.go_toolchain,

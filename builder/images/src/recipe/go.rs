@@ -6,8 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use machine_config::Arch;
 
-use super::{CC, Job, image_path, sources};
+use super::{Job, compilers, image_path, sources};
 use crate::build::BuildContext;
 use crate::build::inputs::Inputs;
 use crate::build::output::Output;
@@ -26,7 +27,7 @@ const GCFLAGS: &str = "-gcflags=all=-dwarf=false";
 pub(super) fn inputs(context: &BuildContext, component: &Component, source: &GoSource) -> Result<Inputs> {
     // Fails if the lock is older than go.sum.
     context.lock.component_packages(component)?;
-    let mut inputs = Inputs::new("go 2");
+    let mut inputs = Inputs::new(&component.arch.qualify("go 2"));
     inputs.add("component.toml", super::described(&Source::Go(source.clone()))?);
     let go = context.lock.go.as_ref().context("the lock has no Go toolchain: run `slipway lock`")?;
     inputs.add("the Go toolchain", format!("{} {}", go.version, go.sum));
@@ -34,7 +35,7 @@ pub(super) fn inputs(context: &BuildContext, component: &Component, source: &GoS
         inputs.add(path.display().to_string(), text);
     }
     if source.cgo {
-        context.add_tools(&mut inputs, CC)?;
+        context.add_tools(&mut inputs, compilers(component.arch))?;
     }
     Ok(inputs)
 }
@@ -65,8 +66,13 @@ pub(super) fn build(
     source: &GoSource,
     job: &Job,
 ) -> Result<Vec<Output>> {
-    let sandbox = sandbox(context, component, source, job)?;
+    let mut sandbox = sandbox(context, component, source, job)?;
     prepare(&sandbox, source, job)?;
+    if component.arch != Arch::X86_64 {
+        let triplet = component.arch.triplet();
+        sandbox.set("GOARCH", component.arch.debian()).set("CC", &format!("{triplet}-gcc"));
+        sandbox.set("PKG_CONFIG_LIBDIR", &format!("/usr/lib/{triplet}/pkgconfig"));
+    }
     let mut outputs = Vec::new();
     for (number, binary) in source.binaries.iter().enumerate() {
         let file = format!("binary-{number}");
@@ -122,7 +128,7 @@ fn sandbox(context: &BuildContext, component: &Component, source: &GoSource, job
         sandbox.set(name, value);
     }
     if source.cgo {
-        sandbox.tools(&context.tools(CC)?);
+        sandbox.tools(&context.tools(compilers(component.arch))?);
     }
     Ok(sandbox)
 }

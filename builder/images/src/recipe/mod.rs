@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use image_format::Digest;
 use image_format::manifest::ImagePath;
+use machine_config::Arch;
 
 use crate::build::BuildContext;
 use crate::build::inputs::Inputs;
@@ -30,12 +31,21 @@ pub struct Job {
     pub log: PathBuf,
 }
 
-/// The tool set that builds a source.
+/// The tool set that compiles programs for `arch`.
+fn compilers(arch: Arch) -> &'static str {
+    match arch {
+        Arch::X86_64 => CC,
+        Arch::Arm64 => "cc-arm64",
+    }
+}
+
+/// The tool set that builds a component.
 #[must_use]
-pub fn tool_set(source: &Source) -> Option<&'static str> {
-    match source {
-        Source::Kernel(_) | Source::LinuxImage(_) | Source::Modules(_) | Source::Cargo(_) => Some(CC),
-        Source::Go(go) => go.cgo.then_some(CC),
+pub fn tool_set(component: &Component) -> Option<&'static str> {
+    match &component.source {
+        Source::Kernel(_) | Source::LinuxImage(_) | Source::Modules(_) => Some(CC),
+        Source::Cargo(_) => Some(compilers(component.arch)),
+        Source::Go(go) => go.cgo.then(|| compilers(component.arch)),
         Source::Deb(_) | Source::Files(_) | Source::Image(_) => None,
     }
 }

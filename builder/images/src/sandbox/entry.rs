@@ -17,10 +17,7 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitStatus, wait};
 use nix::unistd;
 
-use super::{Spec, mounts, refusal};
-
-/// First argument of a helper process.
-pub const VERB: &str = "sandbox-exec";
+use super::{Spec, VERB, mounts, refusal};
 
 /// Second argument of the inner helper.
 const INNER: &str = "inner";

@@ -14,10 +14,16 @@ use std::process::{Command, ExitStatus, Stdio};
 use serde::{Deserialize, Serialize};
 
 pub(crate) mod cpu;
+#[cfg(target_os = "linux")]
 pub mod entry;
+#[cfg(target_os = "linux")]
 mod mounts;
+#[cfg(target_os = "linux")]
 mod refusal;
 pub mod tail;
+
+/// First argument of a helper process.
+const VERB: &str = "sandbox-exec";
 
 /// The time that build steps see, in seconds since 1970: a constant, because builds embed it.
 pub const SOURCE_DATE_EPOCH: u64 = 1_700_000_000;
@@ -244,7 +250,7 @@ impl Sandbox {
             .map_err(std::io::Error::from)
             .map_err(failed("describing the step to"))?;
         let mut helper = Command::new(&self.helper)
-            .arg(entry::VERB)
+            .arg(VERB)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())

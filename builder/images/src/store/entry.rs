@@ -131,6 +131,9 @@ impl EntryWriter {
     /// Makes the entry visible to others.
     pub fn commit(self) -> Result<PathBuf> {
         let directory = File::open(&self.directory).map_err(failed("opening", &self.directory))?;
+        #[cfg(not(target_os = "linux"))]
+        directory.sync_all().map_err(failed("syncing", &self.directory))?;
+        #[cfg(target_os = "linux")]
         rustix::fs::syncfs(&directory).map_err(|errno| failed("syncing", &self.directory)(errno.into()))?;
         std::fs::rename(&self.directory, &self.destination).map_err(failed("creating", &self.destination))?;
         sync_directory(self.destination.parent().unwrap_or(&self.destination))?;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use gptman::GPT;
 use image_format::disk::ESP;
-use image_format::esp;
+use machine_config::Arch;
 
 use crate::efi::{self, GLOBAL};
 
@@ -94,7 +94,7 @@ fn load_option(partition: &Partition) -> Vec<u8> {
     drive.extend(guid);
     // The disk has a GPT, which identifies partitions by GUID.
     drive.extend([2, 2]);
-    let file = utf16(&format!("\\{}", esp::LOADER.replace('/', "\\")));
+    let file = utf16(&format!("\\{}", Arch::NATIVE.boot_loader().replace('/', "\\")));
     let path = [node(MEDIA, 1, &drive), node(MEDIA, 4, &file), node(0x7f, 0xff, &[])].concat();
     let mut option = ACTIVE.to_le_bytes().to_vec();
     option.extend(u16::try_from(path.len()).unwrap_or(u16::MAX).to_le_bytes());

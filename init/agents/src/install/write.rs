@@ -4,6 +4,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use image_format::verity::{self, BLOCK_LEN};
 use image_format::{Digest, bios, esp, slot};
+use machine_config::Arch;
 
 use super::{InstallError, step};
 use crate::storage::partition::Disk;
@@ -82,9 +83,17 @@ pub(crate) fn write_boot_files(
     let failed = || step("writing the boot loader");
     let mut volume = WithoutFirstSector { volume: esp, sector: [0; SECTOR], position: 0 };
     let BootFiles { loader, bios_loader, kernel, generation } = system;
-    esp::write_system(&mut volume, sector_size, loader, *generation, kernel, volume_id).map_err(failed())?;
+    esp::write_system(
+        &mut volume,
+        sector_size,
+        &mut [(Arch::NATIVE.boot_loader(), loader)],
+        *generation,
+        kernel,
+        volume_id,
+    )
+    .map_err(failed())?;
     // No BIOS reads disks with larger sectors.
-    if usize::from(sector_size) == SECTOR {
+    if Arch::NATIVE.has_bios() && usize::from(sector_size) == SECTOR {
         bios::write_core(disk, bios_loader).and_then(|()| disk.sync()).map_err(failed())?;
         // GRUB returns to the BIOS until the boot partition is complete.
         bios::write_boot_code(disk, bios_loader).and_then(|()| disk.sync()).map_err(failed())?;
@@ -241,7 +250,7 @@ mod tests {
             let esp = Recorder::new(disk.try_clone().unwrap()).partition(ESP.0, ESP.1);
             let system = FileSystem::new(esp, FsOptions::new()).map_err(|error| error.to_string())?;
             for (path, expected) in
-                [(esp::LOADER, &b"loader"[..]), ("EFI/Linux/slipway-0000000001.efi", &kernel)]
+                [(Arch::NATIVE.boot_loader(), &b"loader"[..]), ("EFI/Linux/slipway-0000000001.efi", &kernel)]
             {
                 let mut found = Vec::new();
                 let file = system.root_dir().open_file(path);

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use image_format::disk::{ESP, SLOT_A, SLOT_B};
 use image_format::fat::Volume;
 use image_format::kernel_name::KernelState;
-use image_format::{Digest, bios, cmdline, esp, slot};
+use image_format::{Digest, bios, cmdline, slot};
+use machine_config::Arch;
 use node_common::disks;
 use node_sys::uncached::Uncached;
 use node_sys::{block, host};
@@ -99,7 +100,7 @@ impl Side {
             })?);
         }
         let (mut volume, (directory, name)) =
-            (Volume::open(&mut from.esp)?, esp::LOADER.rsplit_once('/').unwrap_or_default());
+            (Volume::open(&mut from.esp)?, Arch::NATIVE.boot_loader().rsplit_once('/').unwrap_or_default());
         let loader = volume
             .list(directory)?
             .into_iter()

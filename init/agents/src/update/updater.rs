@@ -13,7 +13,7 @@ use image_format::kernel_name::{KernelName, KernelState};
 use image_format::update::{Header, SignedHeader};
 use image_format::{Digest, cmdline, slot};
 use jiff::Timestamp;
-use machine_config::schema;
+use machine_config::{Arch, schema};
 use node_api::reply::{MissingBlocks, UpdateName, Upgrade, UpgradePhase};
 use node_common::image::Image;
 use node_common::notify::Notifier;
@@ -177,6 +177,7 @@ impl System {
             (_, failure) => failure.map(|failure| failure.reason.clone()),
         };
         Upgrade {
+            arch: Some(Arch::NATIVE.to_string()),
             version: self.image.version.clone(),
             generation: Some(running.name.generation),
             phase,
@@ -199,6 +200,7 @@ impl Updater {
             Err(why) => Err(why.clone()),
         };
         let status = status.unwrap_or_else(|why| Upgrade {
+            arch: Some(Arch::NATIVE.to_string()),
             version: Image::load(Path::new(paths::IMAGE)).map(|image| image.version).unwrap_or_default(),
             generation: None,
             phase: UpgradePhase::None,
@@ -239,7 +241,7 @@ impl Updater {
         let Kernels { running, .. } = system.kernels()?;
         let machine = Machine {
             role: system.image.role.to_string(),
-            arch: env::consts::ARCH.replace('_', "-"),
+            arch: Arch::NATIVE.to_string(),
             components: needed_components(),
             now: Timestamp::now().max(system.image.built),
             running: running.name,

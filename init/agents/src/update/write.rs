@@ -125,7 +125,15 @@ mod tests {
         disk.set_len(SIZE).unwrap();
         let mut esp = partition(&disk, ESP);
         let mut kernel = Cursor::new(&old.kernel);
-        esp::write_system(&mut esp, 512, &mut &b"loader"[..], old.generation, &mut kernel, 7).unwrap();
+        esp::write_system(
+            &mut esp,
+            512,
+            &mut [("EFI/BOOT/BOOTX64.EFI", &b"loader"[..])],
+            old.generation,
+            &mut kernel,
+            7,
+        )
+        .unwrap();
         kernels::add(&mut esp, running.generation, &running.kernel).unwrap();
         kernels::rename(&mut esp, |_| Some(KernelState::Good)).unwrap();
         for (system, (start, _)) in [running, old].into_iter().zip(SLOTS) {

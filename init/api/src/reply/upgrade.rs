@@ -7,6 +7,8 @@ wire! {
     pub struct Upgrade {
         /// Version of the running system
         pub version: String,
+        /// `x86-64` or `arm64`. Older versions leave it out, and are `x86-64`
+        pub arch: Option<String>,
         /// Number of the running system, which grows with each update. Absent on machines that cannot upgrade
         pub generation: Option<u64>,
         pub phase: UpgradePhase,

@@ -17,17 +17,18 @@ fn words<const N: usize>(words: [&str; N]) -> Words {
 }
 
 /// The machine type and its firmware, or the kernel that QEMU loads in place of one.
-pub(super) fn boot(boot: &Boot, place: &Place) -> Result<Words> {
+pub(super) fn boot(boot: &Boot, place: &Place, is_arm64: bool) -> Result<Words> {
+    let (model, console) = if is_arm64 { ("virt,gic-version=3", "ttyAMA0") } else { ("q35", "ttyS0") };
     Ok(match boot {
         Boot::Kernel { kernel, initramfs, cmdline } => words([
             "-M",
-            "q35",
+            model,
             "-kernel",
             &text(kernel),
             "-initrd",
             &text(initramfs),
             "-append",
-            &format!("console=ttyS0 {cmdline}"),
+            &format!("console={console} {cmdline}"),
         ]),
         Boot::Disk { .. } => return Err(Error::Other("QEMU boots disks by firmware".to_owned())),
         Boot::Firmware { firmware, network_boot_index, http_boot, oem_strings } => {
@@ -35,7 +36,11 @@ pub(super) fn boot(boot: &Boot, place: &Place) -> Result<Words> {
                 // Without a display, SeaBIOS and BIOS boot loaders write to the serial port.
                 Firmware::Bios {} => words(["-M", "q35,graphics=off"]),
                 Firmware::Uefi { code, secure_boot, .. } => {
-                    let smm = if *secure_boot { "on" } else { "off" };
+                    let smm = match (is_arm64, secure_boot) {
+                        (true, _) => "",
+                        (false, true) => ",smm=on",
+                        (false, false) => ",smm=off",
+                    };
                     let flash = |node: &str, path: &Path, read_only: bool| {
                         let file = json!({ "driver": "file", "filename": text(path) });
                         json!({ "driver": "raw", "node-name": node, "read-only": read_only, "file": file })
@@ -47,9 +52,9 @@ pub(super) fn boot(boot: &Boot, place: &Place) -> Result<Words> {
                         "-blockdev",
                         &flash("variables", &place.uefi_variables(), false),
                         "-M",
-                        &format!("q35,smm={smm},pflash0=code,pflash1=variables"),
+                        &format!("{model}{smm},pflash0=code,pflash1=variables"),
                     ]);
-                    if *secure_boot {
+                    if *secure_boot && !is_arm64 {
                         arguments.extend(words([
                             "-global",
                             "driver=cfi.pflash01,property=secure,value=on",
@@ -81,7 +86,7 @@ pub(super) fn boot(boot: &Boot, place: &Place) -> Result<Words> {
 /// The limits of all disks together, which faults change.
 pub(super) const THROTTLE: &str = "disks";
 
-pub(super) fn disks(disks: &[Disk], place: &Place) -> Words {
+pub(super) fn disks(disks: &[Disk], place: &Place, is_arm64: bool) -> Words {
     let mut arguments = words(["-object", &format!("throttle-group,id={THROTTLE}")]);
     let mut ahci_ports = 0..;
     if disks.iter().any(|disk| disk.device == DiskDevice::UsbStick) {
@@ -115,6 +120,7 @@ pub(super) fn disks(disks: &[Disk], place: &Place) -> Words {
             DiskDevice::Virtio => "virtio-blk-pci".to_owned(),
             DiskDevice::Nvme => "nvme".to_owned(),
             DiskDevice::Ahci => ahci("ide-hd"),
+            DiskDevice::Cd if is_arm64 => "scsi-cd".to_owned(),
             DiskDevice::Cd => ahci("ide-cd"),
             DiskDevice::UsbStick => "usb-storage,bus=usb.0,removable=on".to_owned(),
         };

@@ -4,6 +4,7 @@
 
 mod hardware;
 mod program;
+#[cfg(target_os = "linux")]
 mod tpm;
 
 use std::ffi::OsString;
@@ -18,8 +19,8 @@ use super::place::Place;
 use super::power::Abilities;
 use super::qmp;
 use super::spec::{Boot, Create, Firmware, MachineSpec, is_qcow2};
+use crate::Framing;
 use crate::error::{Doing, Error, Result, on};
-use crate::switch::Framing;
 pub use program::QemuProgram;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +73,11 @@ impl Driver for Qemu {
         add(&["-nodefaults", "-no-user-config", "-display", "none"]);
         add(&["-name", &spec.name, "-m", &spec.memory_mib.to_string(), "-smp", &spec.vcpus.to_string()]);
         match self.accelerator {
+            // Newer models have pointer authentication, which is slow to emulate.
+            _ if self.program.is_arm64 => {
+                add(&["-accel", "tcg,thread=multi,tb-size=256", "-cpu", "cortex-a72"]);
+                add(&["-device", "virtio-keyboard-pci", "-device", "virtio-scsi-pci"]);
+            }
             Accelerator::Kvm => add(&["-accel", "kvm", "-cpu", "host"]),
             // Go programs are 10 % faster without AVX, and dm-verity needs the SHA instructions. The default translation
             // buffer has 1 GiB, but a control plane uses 78 MB.
@@ -83,11 +89,12 @@ impl Driver for Qemu {
         add(&["-device", "virtio-rng-pci", "-device", "i6300esb", "-action", "watchdog=reset"]);
         add(&["-qmp", &format!("unix:{},server=on,wait=off", hardware::text(&monitor(place)))]);
         let devices = [
-            hardware::boot(&spec.boot, place)?,
-            hardware::disks(&spec.disks, place),
+            hardware::boot(&spec.boot, place, self.program.is_arm64)?,
+            hardware::disks(&spec.disks, place, self.program.is_arm64),
             hardware::nics(spec, place),
             hardware::guest_agent(place),
             hardware::bmc(spec),
+            #[cfg(target_os = "linux")]
             if spec.tpm { tpm::start(place)? } else { Vec::new() },
         ];
         arguments.extend(devices.into_iter().flatten().map(OsString::from));
@@ -172,6 +179,7 @@ mod tests {
             nic: NicModel::E1000e,
             bmc: false,
             tpm: false,
+            emulator: None,
             address: Ipv4Addr::new(10, 77, 0, 21),
             cpu: None,
             vcpus: 1,

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Doing as _, Error, Result, on};
 
-const SYSTEM: &str = "qemu-system-x86_64";
 const IMAGE: &str = "qemu-img";
 
 /// The first version with `-netdev stream`.
@@ -26,6 +25,8 @@ const OVMF: [[&str; 4]; 3] = [
     ["edk2/x64", "OVMF_CODE.4m.fd", "OVMF_CODE.secboot.4m.fd", "OVMF_VARS.4m.fd"],
 ];
 
+const AAVMF: [&str; 4] = ["AAVMF", "AAVMF_CODE.fd", "AAVMF_CODE.secboot.fd", "AAVMF_VARS.fd"];
+
 /// The command line of QEMU, without the options of a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -35,6 +36,8 @@ pub struct QemuProgram {
     /// The directory of unpacked packages, unless QEMU is installed.
     #[serde(default)]
     pub tree: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_arm64: bool,
 }
 
 impl QemuProgram {
@@ -47,13 +50,13 @@ impl QemuProgram {
             .map(|place| root.join(place).join("ld-linux-x86-64.so.2"))
             .find(|path| path.exists());
         match loader {
-            Some(program) => Ok(QemuProgram { program, tree: Some(root.to_owned()) }),
+            Some(program) => Ok(QemuProgram { program, tree: Some(root.to_owned()), is_arm64: false }),
             None => Err(Error::Other(format!("{} has no dynamic loader", root.display()))),
         }
     }
 
     pub fn installed(program: PathBuf) -> Self {
-        QemuProgram { program, tree: None }
+        QemuProgram { program, tree: None, is_arm64: false }
     }
 
     pub fn command(&self) -> Command {
@@ -75,7 +78,8 @@ impl QemuProgram {
     /// The code of OVMF, the UEFI firmware, and the template of its variables.
     pub fn ovmf(&self, secure_boot: bool) -> Result<[PathBuf; 2]> {
         let share = self.tree.as_deref().unwrap_or(Path::new("/")).join("usr/share");
-        let mut files = OVMF.iter().map(|[directory, plain, secure, variables]| {
+        let places = if self.is_arm64 { &[AAVMF][..] } else { &OVMF };
+        let mut files = places.iter().map(|[directory, plain, secure, variables]| {
             [if secure_boot { secure } else { plain }, variables].map(|name| share.join(directory).join(name))
         });
         files.find(|files| files.iter().all(|file| file.is_file())).ok_or_else(|| {
@@ -106,7 +110,8 @@ impl QemuProgram {
     /// The options of the loader, and the firmware directories.
     pub(super) fn arguments(&self) -> Vec<OsString> {
         let Some(root) = &self.tree else { return Vec::new() };
-        let mut arguments = loader_options(root, SYSTEM);
+        let mut arguments =
+            loader_options(root, if self.is_arm64 { "qemu-system-aarch64" } else { "qemu-system-x86_64" });
         for firmware in ["usr/share/qemu", "usr/share/seabios"] {
             arguments.extend(["-L".into(), root.join(firmware).into()]);
         }
@@ -162,7 +167,8 @@ mod tests {
             ["edk2/x64/OVMF_CODE.4m.fd", "edk2/x64/OVMF_VARS.4m.fd"],
         ] {
             let root = tempfile::tempdir().unwrap();
-            let program = QemuProgram { program: PathBuf::new(), tree: Some(root.path().to_owned()) };
+            let program =
+                QemuProgram { is_arm64: false, program: PathBuf::new(), tree: Some(root.path().to_owned()) };
             let files = files.map(|file| root.path().join("usr/share").join(file));
             for file in &files {
                 assert!(program.ovmf(false).is_err());

@@ -66,7 +66,7 @@ pub fn write(specs: &[ImageSpec], names: &[String], directory: &Path) -> Result<
         ensure!(names.peek().is_some(), "the suite uses no image {}", spec.repository);
         for name in names {
             let image = Image { name: name.clone(), process: spec.process.clone(), layer };
-            for (path, bytes) in oci::write(&image)? {
+            for (path, bytes) in oci::write(&image, "amd64")? {
                 if path == "index.json" {
                     let index: Value = serde_json::from_slice(&bytes).context("reading an image's index")?;
                     listed.extend(index["manifests"].as_array().cloned().unwrap_or_default());

@@ -17,7 +17,7 @@ use machine_config::snapshot_store::SnapshotStore;
 use machine_config::system::System;
 use machine_config::time_server::TimeServer;
 use machine_config::volumes::Volumes;
-use machine_config::{ClusterName, MachineName, Part, RoleName, Span};
+use machine_config::{Arch, ClusterName, MachineName, Part, RoleName, Span};
 use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -260,6 +260,10 @@ pub struct PlannedMachine {
     /// UUID from the firmware, by which `slipway serve` recognises the machine.
     #[schemars(with = "Option<String>", example = &"4c4c4544-0042-3010-8051-b4c04f4d4d32")]
     pub uuid: Option<Uuid>,
+    /// `x86-64` or `arm64`. It selects the images that commands build, serve and boot.
+    #[serde(default)]
+    #[schemars(with = "String", example = &"x86-64")]
+    pub arch: Arch,
     /// Serial number from the firmware, by which `slipway serve` recognises the machine.
     #[schemars(example = &"5XQ2WD3")]
     pub serial_number: Option<String>,

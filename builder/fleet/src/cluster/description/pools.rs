@@ -10,7 +10,7 @@ use machine_config::machine::DiskSelector;
 use machine_config::node_label::Taint;
 use machine_config::pool::{NAME_MAX, Pool, remove_after};
 use machine_config::volumes::Volumes;
-use machine_config::{MachineName, Part, RoleName, Span};
+use machine_config::{Arch, MachineName, Part, RoleName, Span};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -61,6 +61,10 @@ pub struct PlannedPool {
     #[serde(default)]
     #[schemars(example = true)]
     pub install: bool,
+    /// As in `[[machine]]`.
+    #[serde(default)]
+    #[schemars(with = "String", example = &"arm64")]
+    pub arch: Arch,
 }
 
 impl PlannedPool {
@@ -79,6 +83,7 @@ impl PlannedPool {
             vlan: None,
             uuid: None,
             serial_number: None,
+            arch: self.arch,
             disk: self.disk.clone(),
             install: self.install,
             wipe: false,

@@ -9,9 +9,11 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use image_format::Digest;
+use machine_config::Arch;
 
+use self::toolchain::RustToolchain;
 use self::workspace::Workspace;
-use super::{CC, Job, image_path, sources};
+use super::{Job, compilers, image_path, sources};
 use crate::build::BuildContext;
 use crate::build::inputs::Inputs;
 use crate::build::output::{Content, Output};
@@ -23,8 +25,6 @@ use crate::store::KeyHasher;
 pub mod crates;
 pub mod toolchain;
 pub mod workspace;
-
-const TARGET: &str = "x86_64-unknown-linux-gnu";
 
 const RUSTFLAGS: &str = "-C target-feature=+crt-static";
 
@@ -39,6 +39,11 @@ pub fn locked_crates(root: &Path, source: &CargoSource) -> Result<Vec<crates::Lo
 
 fn packages(source: &CargoSource) -> Vec<&str> {
     std::iter::once(&source.package).chain(&source.carries).map(String::as_str).collect()
+}
+
+/// The cross compilers have a Rust of their own, so no host needs a second standard library.
+fn host_rust(context: &BuildContext) -> Result<Option<&RustToolchain>> {
+    (context.profiles.arch == Arch::X86_64).then(|| context.rust()).transpose()
 }
 
 struct Parts {
@@ -64,11 +69,11 @@ impl Parts {
     /// The key of the kept target directory.
     fn work_key(&self, context: &BuildContext, source: &CargoSource) -> Result<Digest> {
         let mut tools = Inputs::new("cargo work 1");
-        context.add_tools(&mut tools, CC)?;
+        context.add_tools(&mut tools, compilers(context.profiles.arch))?;
         Ok(KeyHasher::new("cargo work 1")
             .field("tools", tools.key().as_bytes())
             .field("crates", crates::key(&self.crates).as_bytes())
-            .field("rustc", &context.rust()?.version)
+            .field("rustc", host_rust(context)?.map_or("", |rust| &rust.version))
             .field("component", super::described(&Source::Cargo(source.clone()))?)
             .finish())
     }
@@ -78,7 +83,7 @@ pub(super) fn inputs(context: &BuildContext, source: &CargoSource) -> Result<Inp
     let parts = Parts::of(context, source)?;
     let mut inputs = Inputs::new("cargo 1");
     inputs.add("component.toml", super::described(&Source::Cargo(source.clone()))?);
-    inputs.add("the Rust toolchain", &context.rust()?.version);
+    inputs.add("the Rust toolchain", host_rust(context)?.map_or("", |rust| &rust.version));
     for (path, text) in &parts.sources {
         // Cargo.lock also covers other packages: only the crates below are inputs.
         if path != Path::new("Cargo.lock") {
@@ -91,11 +96,12 @@ pub(super) fn inputs(context: &BuildContext, source: &CargoSource) -> Result<Inp
     for locked in &parts.crates {
         inputs.add_digest(format!("crate {} {}", locked.name, locked.version), locked.checksum);
     }
-    context.add_tools(&mut inputs, CC)?;
+    context.add_tools(&mut inputs, compilers(context.profiles.arch))?;
     Ok(inputs)
 }
 
-pub(super) fn build(context: &BuildContext, source: &CargoSource, job: &Job) -> Result<Vec<Output>> {
+/// Runs cargo. Returns the directory of its results for the architecture.
+fn run(context: &BuildContext, source: &CargoSource, job: &Job, command: &[&str]) -> Result<PathBuf> {
     let parts = Parts::of(context, source)?;
     let vendored = crates::unpack(context, &parts.crates)?;
     let key = parts.work_key(context, source)?;
@@ -112,17 +118,33 @@ pub(super) fn build(context: &BuildContext, source: &CargoSource, job: &Job) -> 
     if let Some(commit) = commit(context, source) {
         sandbox.set("SLIPWAY_COMMIT", &commit);
     }
-    let mut command =
-        vec!["/rust/bin/cargo", "build", "--offline", "--target", TARGET, "--profile", &source.profile];
+    let target = context.profiles.arch.rust_target();
+    sandbox.run(
+        &[&["cargo"], command, &["--offline", "--target", target]].concat(),
+        "/build/src",
+        &job.log,
+    )?;
+    Ok(kept.join("target").join(target))
+}
+
+/// Runs `cargo check` on the package and those that it carries.
+pub fn check(context: &BuildContext, source: &CargoSource, job: &Job) -> Result<()> {
+    let options = packages(source).into_iter().flat_map(|package| ["--package", package]);
+    run(context, source, job, &Vec::from_iter(["check"].into_iter().chain(options))).map(drop)
+}
+
+pub(super) fn build(context: &BuildContext, source: &CargoSource, job: &Job) -> Result<Vec<Output>> {
+    let mut command = vec!["build", "--profile", &source.profile];
     command.extend(["--package", &source.package, "--bin", &source.binary]);
     let features = source.features.join(",");
     if !features.is_empty() {
         command.extend(["--features", &features]);
     }
-    sandbox.run(&command, "/build/src", &job.log).with_context(|| format!("building {}", source.package))?;
+    let results =
+        run(context, source, job, &command).with_context(|| format!("building {}", source.package))?;
 
     let directory = if source.profile == "dev" { "debug" } else { source.profile.as_str() };
-    let made = kept.join("target").join(TARGET).join(directory).join(&source.binary);
+    let made = results.join(directory).join(&source.binary);
     let path = image_path(&source.output)?;
     let mut outputs = super::links(&path, &source.links)?;
     // Copied, because cargo needs the file for its next build.
@@ -142,8 +164,11 @@ fn commit(context: &BuildContext, source: &CargoSource) -> Option<String> {
 
 fn sandbox(context: &BuildContext, job: &Job, kept: &Path, vendored: &Path) -> Result<Sandbox> {
     let mut sandbox = Sandbox::new(&job.work)?;
-    sandbox.tools(&context.tools(CC)?).writable(kept, "/build").readable(vendored, "/crates");
-    for (part, at) in context.rust()?.parts()? {
+    sandbox
+        .tools(&context.tools(compilers(context.profiles.arch))?)
+        .writable(kept, "/build")
+        .readable(vendored, "/crates");
+    for (part, at) in host_rust(context)?.map(RustToolchain::parts).transpose()?.unwrap_or_default() {
         sandbox.readable(&part, &at);
     }
     let variables = [
@@ -157,6 +182,12 @@ fn sandbox(context: &BuildContext, job: &Job, kept: &Path, vendored: &Path) -> R
     ];
     for (name, value) in variables {
         sandbox.set(name, value);
+    }
+    let arch = context.profiles.arch;
+    if arch != Arch::X86_64 {
+        let (target, gcc) = (arch.rust_target().replace('-', "_"), format!("{}-gcc", arch.triplet()));
+        sandbox.set(&format!("CARGO_TARGET_{}_LINKER", target.to_uppercase()), &gcc).set("TARGET_CC", &gcc);
+        sandbox.set("TARGET_AR", &format!("{}-ar", arch.triplet()));
     }
     // rustc calls the linker `cc`.
     sandbox.shim("cc", "/usr/bin/gcc");

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use machine_config::Arch;
 
 use crate::build::Options;
 use crate::recipe::deb::elf;
@@ -104,15 +105,13 @@ impl RustToolchain {
                 parts.push((entry.path(), format!("/rust/lib/{name}")));
             }
         }
-        let target = format!("lib/rustlib/{}", super::TARGET);
-        if !self.sysroot.join(&target).is_dir() {
-            bail!(
-                "the Rust toolchain at {} has no standard library for {}: `rustup target add {}`",
-                self.sysroot.display(),
-                super::TARGET,
-                super::TARGET
-            );
-        }
+        let name = Arch::X86_64.rust_target();
+        let target = format!("lib/rustlib/{name}");
+        ensure!(
+            self.sysroot.join(&target).is_dir(),
+            "the Rust toolchain at {} has no standard library for {name}: `rustup target add {name}`",
+            self.sysroot.display()
+        );
         parts.push((self.sysroot.join(&target), format!("/rust/{target}")));
         Ok(parts)
     }

@@ -11,8 +11,9 @@ use anyhow::{Context as _, Result, bail};
 
 use super::elf;
 
-/// Search path of Debian's loader.
-const LIBRARY_DIRS: [&str; 3] = ["/usr/lib/x86_64-linux-gnu", "/usr/lib64", "/usr/lib"];
+/// Search paths of Debian's loaders. The packages of a component have one architecture.
+const LIBRARY_DIRS: [&str; 4] =
+    ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
 
 /// Same limit as in Linux.
 const LINKS_MAX: usize = 40;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use image_format::modules;
+use machine_config::Arch;
 use walkdir::WalkDir;
 
 use super::{CC, Job, image_path};
@@ -26,6 +27,8 @@ pub const BOOT: &str = "/boot";
 /// The kernel's part of the initramfs.
 pub const INITRAMFS: &str = "/boot/initramfs";
 
+/// Beside the kernel for arm64. The firmware looks for these names.
+pub const PI4_DEVICE_TREES: [&str; 2] = ["bcm2711-rpi-4-b.dtb", "bcm2711-rpi-400.dtb"];
 const MODULES: &str = "usr/lib/modules";
 const FIRMWARE: &str = "usr/lib/firmware";
 /// Files beside the modules from which depmod makes the index.
@@ -89,6 +92,14 @@ pub(super) fn build(
     for (from, to) in [("vmlinuz", "vmlinuz"), ("config", "vmlinuz.config")] {
         let content = Content::Copied(tree.join(format!("boot/{from}-{release}")));
         outputs.push(build.output(&Path::new(BOOT).join(to), content)?);
+    }
+    if component.arch == Arch::Arm64 {
+        for name in PI4_DEVICE_TREES {
+            let content =
+                Content::Copied(tree.join(format!("usr/lib/linux-image-{release}/broadcom/{name}")));
+            outputs.push(build.output(&Path::new(BOOT).join(name), content)?);
+        }
+        return Ok(outputs);
     }
     let microcode = Content::Bytes(microcode::archive(&tree.join(FIRMWARE))?);
     outputs
