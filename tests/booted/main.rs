@@ -2,6 +2,7 @@
 
 mod addons_services;
 mod api;
+mod arm64;
 mod bad_upgrade;
 mod changes;
 mod clouds;
@@ -74,6 +75,7 @@ fn main() -> ExitCode {
             bad_upgrade::on_qemu(),
             disk_layers::on_qemu(),
             kernel_modules::on_qemu(),
+            arm64::trials(),
             kexec::trials(),
             single::trials(),
             machines::trials(),

@@ -21,7 +21,10 @@ pub fn trials() -> Vec<Trial> {
 }
 
 pub fn test(options: &[&str]) -> Result<()> {
-    let cluster = Cluster::boot_with(include_str!("../../profiles/examples/single.toml"), options)?;
+    runs_a_pod(&Cluster::boot_with(include_str!("../../profiles/examples/single.toml"), options)?)
+}
+
+pub fn runs_a_pod(cluster: &Cluster) -> Result<()> {
     cluster.node_ready("s1", TIMEOUT)?;
     wait::until("the pod is created", TIMEOUT, || cluster.apply(include_str!("../xtask/demo.yaml")))?;
     cluster.kubectl(&["rollout", "status", "deploy/echo", "--timeout=900s"])?;
