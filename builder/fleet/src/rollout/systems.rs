@@ -281,7 +281,8 @@ pub(super) mod tests {
         let worker = |name| machine(name, &[Part::Worker], of(1, Part::Worker));
         let mut machines =
             [worker("worker1"), Machine { image: "worker-arm64".to_owned(), ..worker("worker2") }];
-        assert_eq!(objections(&machines, &systems(2)), ["no update has the role worker for arm64"]);
+        let x86_64 = Systems::from([("worker".to_owned(), of(2, Part::Worker))]);
+        assert_eq!(objections(&machines, &x86_64), ["no update has the role worker for arm64"]);
         let arm64 = Systems::from([("worker-arm64".to_owned(), of(2, Part::Worker))]);
         assert_eq!(objections(&machines, &arm64), ["no update has the role worker for x86-64"]);
         machines[0].system = Err("off".to_owned());
