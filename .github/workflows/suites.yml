@@ -33,6 +33,7 @@ jobs:
           - firmware
           - inspect
           - install
+          - ipv6
           - kernel-modules
           - kexec
           - lifecycle

@@ -1,7 +1,7 @@
 //! A blocking client of a running lab's control socket.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl Client {
     }
 
     /// Returns a port of the host's loopback that is forwarded to `target`.
-    pub fn forward(&mut self, target: SocketAddrV4) -> Result<SocketAddr> {
+    pub fn forward(&mut self, target: SocketAddr) -> Result<SocketAddr> {
         match self.request(&Request::Forward { target })? {
             Reply::Forwarded(host) => Ok(host),
             other => Err(self.unexpected(other)),

@@ -1,8 +1,9 @@
 //! The lab's network: the subnet, the gateway, and the machines' addresses and names.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::Mac;
@@ -41,15 +42,18 @@ pub struct Host {
     /// Its name in DNS and DHCP.
     pub name: String,
     pub mac: Mac,
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
 }
 
 /// Another subnet, with a broadcast domain of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Subnet {
-    pub gateway: Ipv4Addr,
+    pub gateway: IpAddr,
     pub prefix: u8,
+    /// The gateway's IPv6 address, besides one for IPv4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<IpNet>,
     /// The gateway forwards packets between all routed subnets and the first one.
     pub routed: bool,
 }
@@ -64,13 +68,13 @@ pub struct CableSpec {
     /// The largest MTU that the machine will set.
     pub mtu: Option<u32>,
     /// Each VLAN of the port, 0 for frames without a tag, with the machine's address in it.
-    pub vlans: Vec<(u16, Ipv4Addr)>,
+    pub vlans: Vec<(u16, IpAddr)>,
     /// Ports with the same key are one link by 802.3ad.
     pub lacp_key: Option<u16>,
 }
 
 impl CableSpec {
-    pub fn plain(mac: Mac, address: Ipv4Addr) -> Self {
+    pub fn plain(mac: Mac, address: IpAddr) -> Self {
         Self { mac, slot: None, mtu: None, vlans: vec![(0, address)], lacp_key: None }
     }
 }
@@ -80,14 +84,17 @@ impl CableSpec {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Network {
     /// The address of the switch's built-in port: router, DNS, SNTP and DHCP server of the lab.
-    pub gateway: Ipv4Addr,
+    pub gateway: IpAddr,
     /// Prefix length.
     pub prefix: u8,
+    /// The gateway's IPv6 address, besides one for IPv4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<IpNet>,
     #[serde(default)]
     pub hosts: Vec<Host>,
     /// More names for DNS, such as the cluster's endpoint.
     #[serde(default)]
-    pub names: BTreeMap<String, Ipv4Addr>,
+    pub names: BTreeMap<String, IpAddr>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<Subnet>,
 }
@@ -96,18 +103,26 @@ impl Network {
     /// Locally administered, and outside the range of the machines.
     pub const GATEWAY_MAC: Mac = Mac([0x52, 0x54, 0x00, 0x4d, 0xff, 0x01]);
 
-    pub fn netmask(&self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(u32::MAX.checked_shl(32 - u32::from(self.prefix.min(32))).unwrap_or(0))
+    /// The gateway's addresses.
+    pub fn gateways(&self) -> impl Iterator<Item = IpNet> + use<> {
+        IpNet::new(self.gateway, self.prefix).into_iter().chain(self.ipv6)
     }
 
-    pub fn broadcast(&self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.gateway.to_bits() | !self.netmask().to_bits())
+    pub(crate) fn gateway_v4(&self) -> Option<Ipv4Net> {
+        self.gateways().find_map(|it| if let IpNet::V4(it) = it { Some(it) } else { None })
+    }
+
+    pub(crate) fn gateway_v6(&self) -> Option<Ipv6Net> {
+        self.gateways().find_map(|it| if let IpNet::V6(it) = it { Some(it) } else { None })
+    }
+
+    pub(crate) fn is_gateway(&self, address: IpAddr) -> bool {
+        self.gateways().any(|it| it.addr() == address)
     }
 
     /// Whether an address is in this network.
-    pub fn contains(&self, address: Ipv4Addr) -> bool {
-        let mask = self.netmask().to_bits();
-        address.to_bits() & mask == self.gateway.to_bits() & mask
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.gateways().any(|it| it.contains(&address))
     }
 
     pub fn host(&self, mac: Mac) -> Option<&Host> {
@@ -115,7 +130,7 @@ impl Network {
     }
 
     /// The address of a name, which has no final dot. Case does not matter.
-    pub fn resolve(&self, name: &str) -> Option<Ipv4Addr> {
+    pub fn resolve(&self, name: &str) -> Option<IpAddr> {
         let host = self.hosts.iter().find(|host| host.name.eq_ignore_ascii_case(name));
         let listed = || self.names.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         host.map(|host| host.address).or_else(|| listed().map(|(_, address)| *address))
@@ -124,36 +139,34 @@ impl Network {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     pub(crate) fn example() -> Network {
         let host = |name: &str, number: u8, address: u8| Host {
             name: name.to_owned(),
             mac: Mac([0x52, 0x54, 0, 0x4d, 0, number]),
-            address: Ipv4Addr::new(10, 77, 0, address),
+            address: IpAddr::V4(Ipv4Addr::new(10, 77, 0, address)),
         };
         Network {
-            gateway: Ipv4Addr::new(10, 77, 0, 1),
+            gateway: IpAddr::V4(Ipv4Addr::new(10, 77, 0, 1)),
             prefix: 24,
+            ipv6: None,
             others: Vec::new(),
             hosts: vec![host("lb1", 1, 10), host("w1", 2, 21)],
-            names: BTreeMap::from([("api.demo.internal".to_owned(), Ipv4Addr::new(10, 77, 0, 10))]),
+            names: BTreeMap::from([(
+                "api.demo.internal".to_owned(),
+                IpAddr::V4(Ipv4Addr::new(10, 77, 0, 10)),
+            )]),
         }
     }
 
     #[test]
     fn names_are_found_in_any_case_and_nothing_else_is() {
         let network = example();
-        assert_eq!(network.resolve("W1"), Some(Ipv4Addr::new(10, 77, 0, 21)));
-        assert_eq!(network.resolve("API.demo.internal"), Some(Ipv4Addr::new(10, 77, 0, 10)));
+        assert_eq!(network.resolve("W1"), Some(IpAddr::V4(Ipv4Addr::new(10, 77, 0, 21))));
+        assert_eq!(network.resolve("API.demo.internal"), Some(IpAddr::V4(Ipv4Addr::new(10, 77, 0, 10))));
         assert_eq!(network.resolve("w2"), None);
-    }
-
-    #[test]
-    fn mask_and_broadcast_follow_the_prefix() {
-        let network = example();
-        assert_eq!(network.netmask(), Ipv4Addr::new(255, 255, 255, 0));
-        assert_eq!(network.broadcast(), Ipv4Addr::new(10, 77, 0, 255));
-        assert_eq!(Network { prefix: 0, ..example() }.netmask(), Ipv4Addr::UNSPECIFIED);
     }
 }

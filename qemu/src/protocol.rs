@@ -1,6 +1,6 @@
 //! The messages on a lab's control socket: a JSON document per line, and a reply to each request.
 
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +60,7 @@ pub enum Request {
     },
     /// Forward a port of the host to an address in the lab, unless one is forwarded already.
     Forward {
-        target: SocketAddrV4,
+        target: SocketAddr,
     },
     /// Kill all machines and end.
     Down {},
@@ -86,7 +86,7 @@ pub struct ForwardStatus {
     /// The address on the host.
     pub host: SocketAddr,
     /// The address in the lab.
-    pub target: SocketAddrV4,
+    pub target: SocketAddr,
     /// The machine that has the target address now. A VIP moves.
     pub machine: Option<String>,
 }

@@ -1,7 +1,7 @@
 //! The description of a lab, kept as `lab.json` in its directory.
 
 use std::fmt;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ impl DriverSpec {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct BalancerSpec {
     pub port: u16,
-    pub targets: Vec<SocketAddrV4>,
+    pub targets: Vec<SocketAddr>,
 }
 
 /// A port of the host's loopback that is forwarded into the lab.
@@ -84,7 +84,7 @@ pub struct BalancerSpec {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ForwardSpec {
     pub name: String,
-    pub target: SocketAddrV4,
+    pub target: SocketAddr,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

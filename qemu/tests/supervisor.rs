@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::io::Read;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -110,7 +110,7 @@ impl Scene {
             bmc: false,
             tpm: false,
             emulator: None,
-            address: Ipv4Addr::new(10, 77, 0, 10),
+            address: IpAddr::V4(Ipv4Addr::new(10, 77, 0, 10)),
             cpu: Some(0),
         };
         let spec = LabSpec {
@@ -122,8 +122,9 @@ impl Scene {
             driver: DriverSpec::Uml {},
             network: Network {
                 others: Vec::new(),
-                gateway: Ipv4Addr::new(10, 77, 0, 1),
+                gateway: IpAddr::V4(Ipv4Addr::new(10, 77, 0, 1)),
                 prefix: 24,
+                ipv6: None,
                 hosts: vec![],
                 names: std::collections::BTreeMap::new(),
             },

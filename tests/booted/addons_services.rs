@@ -87,7 +87,7 @@ fn forwarded(cluster: &Cluster) -> Result<SocketAddr> {
     port.trim().parse().with_context(|| format!("slipway lab forward printed {port:?}"))
 }
 
-fn get(address: SocketAddr) -> Result<()> {
+pub fn get(address: SocketAddr) -> Result<()> {
     let mut stream = TcpStream::connect(address).context("connecting")?;
     stream.set_read_timeout(Some(REQUEST_TIMEOUT)).context("setting a timeout")?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").context("writing a request")?;
@@ -163,7 +163,7 @@ fn without_worker(cluster: &Cluster, web: SocketAddr, lost: &str) -> Result<()> 
 }
 
 /// The machine that has announced the address last.
-fn announcer(cluster: &Cluster, web: SocketAddr) -> Result<String> {
+pub fn announcer(cluster: &Cluster, web: SocketAddr) -> Result<String> {
     let status: Value = serde_json::from_str(&cli::run(["lab", "status", cluster.lab(), "--json"])?)
         .context("reading slipway lab status")?;
     let forwards = status["forwards"].as_array().context("the lab forwards nothing")?;

@@ -66,7 +66,7 @@ pub fn trials() -> Vec<Trial> {
         trial("dns_keeps_the_changes_of_operators_and_survives_their_errors", custom_dns),
         trial("kubectl_logs_exec_and_port_forward_work", logs_exec_port_forward),
         trial("pods_find_the_usual_paths_of_their_host_and_can_have_a_user_namespace", host_paths),
-        trial("a_loaded_image_runs_on_every_worker", loaded_image),
+        trial("a_loaded_image_runs_on_every_worker", |shared| loaded_image(&shared.cluster)),
         trial("the_number_of_processes_is_not_limited_per_user", process_limit),
         trial("status_names_the_problems_of_nodes", node_problem),
         trial("secrets_are_encrypted_on_the_disk_of_etcd", secret_at_rest),
@@ -245,8 +245,7 @@ fn node_problem(shared: &Shared) -> Result<()> {
     Ok(())
 }
 
-fn loaded_image(shared: &Shared) -> Result<()> {
-    let cluster = &shared.cluster;
+pub fn loaded_image(cluster: &Cluster) -> Result<()> {
     let directory = tempfile::tempdir().context("creating a directory for the image")?;
     // The image contains only kubectl, a static program. It has more names than a kubelet pulls at once.
     let shell = r#"tar --create --file layer.tar --directory "$1" kubectl

@@ -1,16 +1,18 @@
 //! Scans machines of each role from every other role and from outside, and compares them with docs/ports.md.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
+use e2e::cluster::Cluster;
 use e2e::scanner::{Answer, Host, Scanner, switch_port};
 use e2e::{cli, wait};
 use lab::Mac;
 use libtest_mimic::Trial;
+use machine_config::families::Family;
 use serde_json::Value;
 
 use crate::cluster::{Shared, TIMEOUT, on_cluster};
@@ -25,14 +27,15 @@ const MACHINES: [(&str, &str, u8, u8); 5] = [
 ];
 /// The scanner uses its NIC.
 const STOPPED: &str = "w2";
-const OUTSIDE: (&str, Ipv4Addr) = ("outside", Ipv4Addr::new(10, 77, 0, 200));
+const OUTSIDE: u8 = 200;
 const NODE_API: u16 = 7443;
 /// Ports of local services, and ports that no service uses.
 const CLOSED: [u16; 7] = [22, 80, 8080, 10248, 10256, 29_999, 32_768];
 const NODE_PORT: u16 = 30_080;
 const SERVICE: &str = r#"{
     "apiVersion": "v1", "kind": "Service", "metadata": { "name": "node-port" },
-    "spec": { "type": "NodePort", "selector": { "app": "echo" }, "ports": [{ "port": 8080, "nodePort": 30080 }] }
+    "spec": { "type": "NodePort", "ipFamilies": ["FAMILY"],
+              "selector": { "app": "echo" }, "ports": [{ "port": 8080, "nodePort": 30080 }] }
 }"#;
 
 pub fn trials() -> Vec<Trial> {
@@ -41,12 +44,20 @@ pub fn trials() -> Vec<Trial> {
     };
     vec![
         trial("the_firewall_lets_pods_reach_their_node", own_kubelet),
-        trial("the_firewall_opens_only_documented_ports", scan),
+        trial("the_firewall_opens_only_documented_ports", |shared| scan(&shared.cluster, Family::V4)),
     ]
 }
 
-fn host(address: u8, mac: u8) -> Host {
-    Host { address: Ipv4Addr::new(10, 77, 0, address), mac: Mac([0x52, 0x54, 0, 0x4d, 0, mac]) }
+fn host(family: Family, number: u8, mac: u8) -> Host {
+    let address = match family {
+        Family::V4 => [10, 77, 0, number].into(),
+        // With the same digits.
+        Family::V6 => {
+            Ipv6Addr::new(0xfd00, 0x77, 0, 0, 0, 0, 0, u16::from(number / 10) * 16 + u16::from(number % 10))
+                .into()
+        }
+    };
+    Host { address, mac: Mac([0x52, 0x54, 0, 0x4d, 0, mac]) }
 }
 
 fn own_kubelet(shared: &Shared) -> Result<()> {
@@ -58,17 +69,17 @@ fn own_kubelet(shared: &Shared) -> Result<()> {
     Ok(())
 }
 
-fn scan(shared: &Shared) -> Result<()> {
-    let lab = shared.cluster.lab();
-    shared.cluster.apply(SERVICE)?;
+pub fn scan(cluster: &Cluster, family: Family) -> Result<()> {
+    let lab = cluster.lab();
+    cluster.apply(&SERVICE.replace("FAMILY", &family.to_string()))?;
     let status: Value = serde_json::from_str(&cli::run(["lab", "status", lab, "--json"])?)
         .context("reading slipway lab status")?;
     let nic = switch_port(&status, STOPPED)?;
-    shared.cluster.power("kill", STOPPED)?;
-    let outcome = scan_all(&nic);
-    shared.cluster.power("start", STOPPED)?;
-    shared.cluster.kubectl(&["delete", "service", "node-port"])?;
-    let client = Client::admin(&shared.cluster.files());
+    cluster.power("kill", STOPPED)?;
+    let outcome = scan_all(&nic, family);
+    cluster.power("start", STOPPED)?;
+    cluster.kubectl(&["delete", "service", "node-port"])?;
+    let client = Client::admin(&cluster.files());
     wait::until("the stopped machine is up again", TIMEOUT, || {
         let reply = client.reply(STOPPED, &["status"])?;
         ensure!(reply["stage"] == "up", "{reply}");
@@ -79,7 +90,9 @@ fn scan(shared: &Shared) -> Result<()> {
     Ok(())
 }
 
-fn scan_all(nic: &Path) -> Result<Vec<String>> {
+fn scan_all(nic: &Path, family: Family) -> Result<Vec<String>> {
+    let host = |number, mac| host(family, number, mac);
+    let outside = host(OUTSIDE, 0).address;
     let rules = documented()?;
     let edges = rules.iter().flat_map(|rule| &rule.ports).flat_map(|range| [*range.start(), *range.end()]);
     let ports: BTreeSet<u16> = edges.filter(|port| ![0, u16::MAX].contains(port)).chain(CLOSED).collect();
@@ -95,7 +108,7 @@ fn scan_all(nic: &Path) -> Result<Vec<String>> {
         let to = host(address, mac);
         let others = MACHINES.iter().filter(|machine| machine.1 != name);
         let others = others.map(|(role, _, address, mac)| (*role, host(*address, *mac).address));
-        for (from_role, from) in others.chain([OUTSIDE]) {
+        for (from_role, from) in others.chain([("outside", outside)]) {
             let answers = scanner.scan(from, to, &ports, NODE_API)?;
             for port in &ports {
                 let (is, should) = (answers.get(port), is_documented(role, from_role, *port));
@@ -108,7 +121,7 @@ fn scan_all(nic: &Path) -> Result<Vec<String>> {
         }
         if role == "worker" {
             wait::until("the NodePort of a Service answers", TIMEOUT, || {
-                let answers = scanner.scan(OUTSIDE.1, to, &[NODE_PORT], NODE_API)?;
+                let answers = scanner.scan(outside, to, &[NODE_PORT], NODE_API)?;
                 ensure!(answers.get(&NODE_PORT) == Some(&Answer::Open), "{answers:?}");
                 Ok(())
             })?;

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 const NODES: [&str; 5] = ["cp1", "cp2", "cp3", "w1", "w2"];
 const BALANCERS: [&str; 2] = ["lb1", "lb2"];
 /// Its end, which the examples have in common.
-const VIRTUAL_ADDRESS: &str = ".0.100/32";
+const VIRTUAL_ADDRESSES: [&str; 2] = [".0.100/32", "::100/128"];
 
 /// Two load balancers may have the VIP until one hears the other's advertisement. These are sent every
 /// 0.8 s; the rest is for a slow host.
@@ -94,7 +94,7 @@ pub fn owner_among<'a>(cluster: &Cluster, machines: &[&'a str]) -> Result<&'a st
         for machine in machines {
             // One of them may be off.
             let reply = Client::admin(&cluster.files()).reply(machine, &["network"]);
-            if reply.is_ok_and(|reply| reply.to_string().contains(VIRTUAL_ADDRESS)) {
+            if reply.is_ok_and(|reply| VIRTUAL_ADDRESSES.iter().any(|it| reply.to_string().contains(it))) {
                 owners.push(*machine);
             }
         }
@@ -232,7 +232,7 @@ fn two_owners(cluster: &Cluster) -> Result<Duration> {
     while start.elapsed() < 4 * OVERLAP_MAX {
         let asked = start.elapsed();
         let replies = client.results(&["network", "--node", &BALANCERS.join(",")])?;
-        if replies.iter().all(|reply| reply.to_string().contains(VIRTUAL_ADDRESS)) {
+        if replies.iter().all(|reply| VIRTUAL_ADDRESSES.iter().any(|it| reply.to_string().contains(it))) {
             last = asked;
         }
     }

@@ -21,6 +21,7 @@ mod fixed_mirror;
 mod ha;
 mod inspect;
 mod integrity;
+mod ipv6;
 mod kernel_modules;
 mod kexec;
 mod known_settings;
@@ -126,6 +127,7 @@ fn main() -> ExitCode {
             addons_services::trials(),
             workloads::trials(),
             sites::trials(),
+            ipv6::trials(),
             company::trials(),
             docs::trials(),
             other_host::trials(),

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use e2e::cluster::Cluster;
 use e2e::wait;
 use libtest_mimic::Trial;
+use machine_config::host::url_host;
 use serde_json::json;
 
 use crate::cluster::{Shared, TIMEOUT, on_cluster};
@@ -33,8 +34,10 @@ pub fn ingress_within(cluster: &Cluster, timeout: Duration) -> Result<()> {
     // Other tests restart machines.
     wait::until("the client reaches the Service", TIMEOUT, ask)?;
     let service = cluster.get(&["service", "echo"])?;
-    let url =
-        format!("http://{}/", service["spec"]["clusterIP"].as_str().context("the Service has no address")?);
+    let url = format!(
+        "http://{}/",
+        url_host(service["spec"]["clusterIP"].as_str().context("the Service has no address")?)
+    );
     // A failed lookup must not count as a refusal.
     let ask = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "get", &url]);
     let latency = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "time", &url]);

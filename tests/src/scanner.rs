@@ -1,13 +1,16 @@
 //! A port scanner on the NIC of a stopped machine. It sends packets from any address of the lab.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use etherparse::{ArpEthIpv4Packet, ArpOperation, NetSlice, PacketBuilder, SlicedPacket, TransportSlice};
+use etherparse::{
+    ArpEthIpv4Packet, ArpOperation, IpHeaders, NetSlice, PacketBuilder, PacketBuilderStep, SlicedPacket,
+    TransportSlice,
+};
 use lab::Mac;
 use nix::sys::socket::sockopt::ReceiveTimeout;
 use nix::sys::socket::{
@@ -18,11 +21,12 @@ use serde_json::Value;
 
 const ATTEMPTS: u16 = 20;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+const NEIGHBOUR_SOLICITATION: u8 = 135;
 const FIRST_PORT: u16 = 40_000;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Host {
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     pub mac: Mac,
 }
 
@@ -67,7 +71,7 @@ impl Scanner {
     /// last, so after its answer no other answer is missing.
     pub fn scan(
         &mut self,
-        from: Ipv4Addr,
+        from: IpAddr,
         to: Host,
         ports: &[u16],
         open: u16,
@@ -80,8 +84,7 @@ impl Scanner {
             self.announce(Host { address: from, mac: self.mac }, to)?;
             for port in ports.iter().chain([&open]) {
                 let mut frame = Vec::new();
-                PacketBuilder::ethernet2(self.mac.0, to.mac.0)
-                    .ipv4(from.octets(), to.address.octets(), 64)
+                self.packet(from, to)?
                     .tcp(self.port, *port, 1, 64_240)
                     .syn()
                     .write(&mut frame, &[])
@@ -100,16 +103,27 @@ impl Scanner {
         bail!("port {open} of {} does not answer {from}", to.address)
     }
 
-    /// Updates the entry for `host` in the ARP table of `to`.
+    /// Updates the entry for `host` in the neighbour table of `to`.
     pub fn announce(&self, host: Host, to: Host) -> Result<()> {
+        let mut frame = Vec::new();
+        let (sender, target) = match (host.address, to.address) {
+            (IpAddr::V4(sender), IpAddr::V4(target)) => (sender, target),
+            (_, IpAddr::V4(_)) => bail!("{host:?} and {to:?} are of different families"),
+            (_, IpAddr::V6(target)) => {
+                let body = [&target.octets()[..], &[1, 1], &host.mac.0].concat();
+                self.packet(host.address, to)?
+                    .icmpv6_raw(NEIGHBOUR_SOLICITATION, 0, [0; 4])
+                    .write(&mut frame, &body)?;
+                return self.send(&frame);
+            }
+        };
         let request = ArpEthIpv4Packet {
             operation: ArpOperation::REQUEST,
             sender_mac: host.mac.0,
-            sender_ipv4: host.address.octets(),
+            sender_ipv4: sender.octets(),
             target_mac: [0; 6],
-            target_ipv4: to.address.octets(),
+            target_ipv4: target.octets(),
         };
-        let mut frame = Vec::new();
         PacketBuilder::ethernet2(self.mac.0, to.mac.0)
             .arp(request.into())
             .write(&mut frame)
@@ -117,21 +131,35 @@ impl Scanner {
         self.send(&frame)
     }
 
+    fn packet(&self, from: IpAddr, to: Host) -> Result<PacketBuilderStep<IpHeaders>> {
+        let frame = PacketBuilder::ethernet2(self.mac.0, to.mac.0);
+        match (from, to.address) {
+            (IpAddr::V4(from), IpAddr::V4(to)) => Ok(frame.ipv4(from.octets(), to.octets(), 64)),
+            (IpAddr::V6(from), IpAddr::V6(to)) => Ok(frame.ipv6(from.octets(), to.octets(), u8::MAX)),
+            _ => bail!("{from} and {to:?} are of different families"),
+        }
+    }
+
     fn send(&self, frame: &[u8]) -> Result<()> {
         send(self.nic.as_raw_fd(), frame, MsgFlags::MSG_NOSIGNAL).context("sending a packet").map(drop)
     }
 
     /// Returns none if no packet arrives soon, or another one.
-    fn receive(&self, from: Ipv4Addr, to: Ipv4Addr) -> Option<(u16, Answer)> {
+    fn receive(&self, from: IpAddr, to: IpAddr) -> Option<(u16, Answer)> {
         let mut frame = [0; 2048];
         let length = recv(self.nic.as_raw_fd(), &mut frame, MsgFlags::empty()).ok()?;
         let packet = SlicedPacket::from_ethernet(frame.get(..length)?).ok()?;
-        let (NetSlice::Ipv4(ip), TransportSlice::Tcp(tcp)) = (packet.net?, packet.transport?) else {
-            return None;
-        };
-        let header = ip.header();
-        let is_answer = (header.source_addr(), header.destination_addr(), tcp.destination_port())
-            == (to, from, self.port);
+        let TransportSlice::Tcp(tcp) = packet.transport? else { return None };
+        let is_answer = tcp.destination_port() == self.port
+            && match packet.net? {
+                NetSlice::Ipv4(ip) => {
+                    ip.header().source_addr() == to && ip.header().destination_addr() == from
+                }
+                NetSlice::Ipv6(ip) => {
+                    ip.header().source_addr() == to && ip.header().destination_addr() == from
+                }
+                NetSlice::Arp(_) => false,
+            };
         let answer = if tcp.syn() { Answer::Open } else { Answer::Refused };
         is_answer.then_some((tcp.source_port(), answer))
     }

@@ -355,7 +355,7 @@ mod tests {
         for config in configs {
             let info = trust::pki::CertInfo::from_pem(config.api.pair().0).unwrap();
             assert_eq!(info.dns_names, [config.header.machine.as_str()]);
-            assert_eq!(info.addresses, [std::net::IpAddr::from(config.network.address)]);
+            assert_eq!(info.addresses, [config.network.address.first]);
             assert!(info.for_servers && !info.for_clients && !info.is_authority);
             assert!(info.organizations.is_empty(), "a server has no role");
             assert!(info.not_after > config.header.expires);

@@ -117,6 +117,8 @@ fn the_node_api_of_every_release_is_a_part_of_todays() {
         let mut lost = Vec::new();
         let old = without_descriptions(serde_json::from_str(&old).unwrap());
         compare("", &old, &today, &mut lost);
+        // A request may accept more.
+        lost.retain(|it| !(it.contains("Request/") && it.ends_with(r#"format: "ipv4" became "ip""#)));
         assert!(lost.is_empty(), "clients of {} need: {lost:#?}", release.display());
     }
 }

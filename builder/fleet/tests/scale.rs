@@ -366,7 +366,7 @@ async fn with_members(count: u32) -> Large {
             .insert((address, node_api::PORT).into(), serve(&config, large.connections.clone()).await);
         large.connections.members.lock().unwrap().members.push(Member {
             name,
-            address: Some(address),
+            address: Some(address.into()),
             state: MemberState::Active,
         });
     }

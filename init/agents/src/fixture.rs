@@ -67,7 +67,7 @@ pub(crate) fn single() -> MachineConfig {
         PartConfigs { lb: None, etcd: Some(etcd), control_plane: Some(plane), worker: Some(worker) };
     config.cluster.machines.retain(|machine| machine.name == config.header.machine);
     config.cluster.machines[0].parts = [Part::Etcd, Part::ControlPlane, Part::Worker].into();
-    config.cluster.endpoint.host = config.network.address.to_string();
+    config.cluster.endpoint.host = config.network.address.joined();
     config.header.role = "single".parse().unwrap();
     config
 }

@@ -2,15 +2,39 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-/// Of IP and ICMP.
-pub(crate) const HEADERS: usize = 28;
-const ECHO_REPLY: u8 = 0;
-const UNREACHABLE: u8 = 3;
-const ECHO_REQUEST: u8 = 8;
-const TIME_EXCEEDED: u8 = 11;
+use machine_config::families::{Family, Ip as _};
+
+const IPV6_HEADER: usize = 40;
+
+/// The numbers of ICMP or ICMPv6.
+struct Types {
+    request: u8,
+    reply: u8,
+    /// "Unreachable" and "time exceeded".
+    errors: [u8; 2],
+}
+
+fn types(family: Family) -> Types {
+    match family {
+        Family::V4 => Types { request: 8, reply: 0, errors: [3, 11] },
+        Family::V6 => Types { request: 128, reply: 129, errors: [1, 3] },
+    }
+}
+
+/// Bytes of the IP and ICMP headers.
+pub(crate) fn headers(family: Family) -> usize {
+    8 + if family == Family::V4 { 20 } else { IPV6_HEADER }
+}
+
+pub(crate) fn open(family: Family) -> io::Result<UdpSocket> {
+    match family {
+        Family::V4 => node_sys::icmp::open(),
+        Family::V6 => node_sys::icmp::open_v6(),
+    }
+}
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Echo {
@@ -28,7 +52,7 @@ impl Default for Echo {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Answer {
     /// The host, or a router on the way.
-    pub from: Ipv4Addr,
+    pub from: IpAddr,
     pub took: Duration,
 }
 
@@ -41,8 +65,8 @@ pub(crate) struct Pace {
 }
 
 /// Returns the answers by the position of their request. Routers answer only if a request has a low TTL.
-pub(crate) fn exchange(host: Ipv4Addr, echoes: &[Echo], pace: Pace) -> io::Result<BTreeMap<usize, Answer>> {
-    let socket = node_sys::icmp::open()?;
+pub(crate) fn exchange(host: IpAddr, echoes: &[Echo], pace: Pace) -> io::Result<BTreeMap<usize, Answer>> {
+    let socket = open(host.family())?;
     // Otherwise the socket gets all ICMP messages of the machine, and may drop ours.
     if echoes.iter().all(|echo| echo.ttl == Echo::default().ttl) {
         socket.connect((host, 0))?;
@@ -50,9 +74,12 @@ pub(crate) fn exchange(host: Ipv4Addr, echoes: &[Echo], pace: Pace) -> io::Resul
     let [high, low, ..] = node_sys::host::random()?;
     let mut exchange = Exchange { socket, id: [high, low], sent: Vec::new(), answers: BTreeMap::new() };
     for (number, echo) in (0..).zip(echoes) {
-        exchange.socket.set_ttl(echo.ttl.into())?;
+        match host.family() {
+            Family::V4 => exchange.socket.set_ttl(echo.ttl.into())?,
+            Family::V6 => node_sys::icmp::set_hop_limit(&exchange.socket, echo.ttl)?,
+        }
         exchange.sent.push(Instant::now());
-        exchange.socket.send_to(&request(exchange.id, number, echo.bytes), (host, 0))?;
+        exchange.socket.send_to(&request(host.family(), exchange.id, number, echo.bytes), (host, 0))?;
         exchange.receive(pace.interval, usize::MAX)?;
     }
     exchange.receive(pace.patience, echoes.len())?;
@@ -75,8 +102,10 @@ impl Exchange {
             };
             self.socket.set_read_timeout(Some(left))?;
             // An error is a timeout, or a router's message about an earlier request.
-            let Ok(length) = self.socket.recv(&mut buffer) else { continue };
-            if let Some((from, number)) = buffer.get(..length).and_then(|packet| answer(packet, self.id))
+            let Ok((length, from)) = self.socket.recv_from(&mut buffer) else { continue };
+            let from = from.ip();
+            if let Some(number) =
+                buffer.get(..length).and_then(|packet| answer(from.family(), packet, self.id))
                 && let Some(sent) = self.sent.get(number)
             {
                 self.answers.entry(number).or_insert(Answer { from, took: sent.elapsed() });
@@ -86,34 +115,37 @@ impl Exchange {
     }
 }
 
-pub(crate) fn request([id_high, id_low]: [u8; 2], number: u16, bytes: usize) -> Vec<u8> {
-    let [high, low] = number.to_be_bytes();
-    // The rest is zeros, which add nothing.
-    let sum =
-        (u32::from(ECHO_REQUEST) << 8) + u32::from(u16::from_be_bytes([id_high, id_low])) + u32::from(number);
+pub(crate) fn request(family: Family, [id_high, id_low]: [u8; 2], number: u16, bytes: usize) -> Vec<u8> {
+    let (kind, [high, low]) = (types(family).request, number.to_be_bytes());
+    // The rest is zeros, which add nothing. For IPv6, the kernel replaces the sum.
+    let sum = (u32::from(kind) << 8) + u32::from(u16::from_be_bytes([id_high, id_low])) + u32::from(number);
     let [_, _, sum_high, sum_low] = (!((sum & 0xffff) + (sum >> 16))).to_be_bytes();
-    let mut message = vec![ECHO_REQUEST, 0, sum_high, sum_low, id_high, id_low, high, low];
-    message.resize(bytes.saturating_sub(HEADERS) + message.len(), 0);
+    let mut message = vec![kind, 0, sum_high, sum_low, id_high, id_low, high, low];
+    message.resize(bytes.saturating_sub(headers(family)) + message.len(), 0);
     message
 }
 
-/// The host that has answered a request itself.
-pub(crate) fn reply_from(packet: &[u8], id: [u8; 2]) -> Option<Ipv4Addr> {
-    let (from, _) = answer(packet, id)?;
-    (payload(packet)?.first() == Some(&ECHO_REPLY)).then_some(from)
+/// Whether the host itself has answered a request.
+pub(crate) fn is_reply(family: Family, packet: &[u8], id: [u8; 2]) -> bool {
+    answer(family, packet, id).is_some()
+        && message(family, packet).is_some_and(|it| it.starts_with(&[types(family).reply]))
 }
 
-/// The sender of a packet, and the number of the request that it answers.
-fn answer(packet: &[u8], id: [u8; 2]) -> Option<(Ipv4Addr, usize)> {
-    let from: [u8; 4] = *packet.get(12..)?.first_chunk()?;
-    let message = payload(packet)?;
-    let echo = match *message.first()? {
-        ECHO_REPLY => message,
-        UNREACHABLE | TIME_EXCEEDED => payload(message.get(8..)?)?,
-        _ => return None,
+/// The number of the request that a packet answers.
+fn answer(family: Family, packet: &[u8], id: [u8; 2]) -> Option<usize> {
+    let (message, types) = (message(family, packet)?, types(family));
+    let echo = match (message.first()?, family) {
+        (kind, _) if *kind == types.reply => message,
+        (kind, _) if !types.errors.contains(kind) => return None,
+        (_, Family::V4) => payload(message.get(8..)?)?,
+        (_, Family::V6) => message.get(8 + IPV6_HEADER..)?,
     };
     let [_, _, _, _, id_high, id_low, high, low] = *echo.first_chunk()?;
-    ([id_high, id_low] == id).then(|| (from.into(), u16::from_be_bytes([high, low]).into()))
+    ([id_high, id_low] == id).then(|| u16::from_be_bytes([high, low]).into())
+}
+
+fn message(family: Family, packet: &[u8]) -> Option<&[u8]> {
+    if family == Family::V4 { payload(packet) } else { Some(packet) }
 }
 
 fn payload(packet: &[u8]) -> Option<&[u8]> {
@@ -127,16 +159,21 @@ mod tests {
     #[test]
     fn replies_and_messages_of_routers_are_matched_by_id() {
         let header = |from: u8| [&[0x45; 12][..], &[10, 0, 0, from], &[0; 4]].concat();
-        let sent = request([0xff, 0xfe], 7, 84);
+        let sent = request(Family::V4, [0xff, 0xfe], 7, 84);
         assert_eq!((sent.len(), &sent[2..4]), (64, &[0xf7, 0xf9][..]));
-        let reply = [&header(2)[..], &[ECHO_REPLY], &sent[1..]].concat();
-        let expired =
-            [&header(1)[..], &[TIME_EXCEEDED, 0, 0, 0, 0, 0, 0, 0], &header(9), &sent[..8]].concat();
-        assert_eq!(answer(&reply, [0xff, 0xfe]), Some(([10, 0, 0, 2].into(), 7)));
-        assert_eq!(answer(&expired, [0xff, 0xfe]), Some(([10, 0, 0, 1].into(), 7)));
-        assert_eq!(answer(&reply, [1, 2]), None);
-        assert_eq!([&reply, &expired].map(|it| reply_from(it, [0xff, 0xfe]).is_some()), [true, false]);
-        assert_eq!(answer(&[header(2), sent].concat(), [0xff, 0xfe]), None, "our own request, on loopback");
-        assert!((0..expired.len()).all(|length| answer(&expired[..length], [0xff, 0xfe]).is_none()));
+        let reply = [&header(2)[..], &[0], &sent[1..]].concat();
+        let expired = [&header(1)[..], &[11, 0, 0, 0, 0, 0, 0, 0], &header(9), &sent[..8]].concat();
+        assert_eq!(answer(Family::V4, &reply, [0xff, 0xfe]), Some(7));
+        assert_eq!(answer(Family::V4, &expired, [0xff, 0xfe]), Some(7));
+        assert_eq!(answer(Family::V4, &reply, [1, 2]), None);
+        assert_eq!([&reply, &expired].map(|it| is_reply(Family::V4, it, [0xff, 0xfe])), [true, false]);
+        assert_eq!(
+            answer(Family::V4, &[header(2), sent].concat(), [0xff, 0xfe]),
+            None,
+            "our own request, on loopback"
+        );
+        assert!(
+            (0..expired.len()).all(|length| answer(Family::V4, &expired[..length], [0xff, 0xfe]).is_none())
+        );
     }
 }

@@ -1,7 +1,9 @@
 //! Reads the machine config, which the config agent has verified.
 
+use std::net::IpAddr;
 use std::path::Path;
 
+use machine_config::families::{Dual, Ip as _};
 use machine_config::machine::{Cluster, Header, Network, ParseError};
 use machine_config::node_label::Taint;
 use machine_config::{MachineConfig, PlainConfig};
@@ -41,8 +43,10 @@ pub fn load_plain() -> Result<PlainConfig, MachineError> {
 
 /// A pool's member has an unspecified address until the network agent has a lease.
 pub(crate) fn add_leased_address(header: &Header, network: &mut Network, cluster: &mut Cluster) {
-    let leased = |_| files::read_text(Path::new(paths::MEMBER_ADDRESS), 64).ok()?.parse().ok();
+    let leased =
+        |_| files::read_text(Path::new(paths::MEMBER_ADDRESS), 64).ok()?.parse::<Dual<IpAddr>>().ok();
     let Some(address) = header.pool.as_ref().and_then(leased) else { return };
+    let address = network.address.map(|own| address.of(own.family()).unwrap_or(own));
     network.address = address;
     cluster.machines.iter_mut().filter(|it| it.name == header.machine).for_each(|own| own.address = address);
 }

@@ -3,6 +3,7 @@
 //! A kubelet makes a new key for each request, so it cannot prove the member's name. This agent does, and gets the
 //! certificate with which the kubelet requests its own.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
@@ -11,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
 use machine_config::MachineConfig;
+use machine_config::families::Dual;
 use machine_config::machine::Endpoint;
 use node_common::files::{self, FileError};
 use node_common::notify::Notifier;
@@ -59,6 +61,8 @@ struct Agent {
     request: Option<String>,
     had_node: bool,
     polls_until_roster: u32,
+    /// As last seen in the roster.
+    address: Option<Dual<IpAddr>>,
 }
 
 /// Returns only an error.
@@ -91,12 +95,17 @@ impl Agent {
         let mut node = as_node(endpoint).await?;
         if let Some(api) = &mut node {
             self.check_node(api, name).await?;
-            if let Some(left) = self.polls_until_roster.checked_sub(1) {
+            if let Some(left) = self
+                .polls_until_roster
+                .checked_sub(1)
+                .filter(|_| self.address == Some(config.network.address))
+            {
                 self.polls_until_roster = left;
                 return Ok(());
             }
             if Roster::read(api).await?.address(name) == Some(config.network.address) {
                 (self.polls_until_roster, self.request) = (ROSTER_EVERY, None);
+                self.address = Some(config.network.address);
                 return Ok(());
             }
         }
@@ -133,7 +142,7 @@ impl Agent {
         let found = found.unwrap_or_default();
         // Control planes delete old requests.
         if found.is_null() {
-            let request = STANDARD.encode(member::request(key, name, config.network.address.into())?);
+            let request = STANDARD.encode(member::request(key, name, config.network.address.iter())?);
             let spec = json!({ "signerName": SIGNER, "request": request, "usages": ["client auth"] });
             let object = json!({ "metadata": { "generateName": format!("{name}-") }, "spec": spec });
             self.request = Some(format!("{REQUESTS}/{}", api.create(REQUESTS, &object).await?.metadata.name));

@@ -1,6 +1,6 @@
 //! Requests that look inside a machine, and their replies. Bytes are in base64.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use crate::wire;
 
@@ -79,7 +79,7 @@ wire! {
         /// Default: the link with the machine's address
         pub link: Option<String>,
         /// Capture on the link of the pod with this address
-        pub pod: Option<Ipv4Addr>,
+        pub pod: Option<IpAddr>,
         pub host: Option<IpAddr>,
         pub port: Option<u16>,
         pub protocol: Option<Protocol>,

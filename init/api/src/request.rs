@@ -1,6 +1,6 @@
 //! Query parameters and request bodies. Unknown fields are refused, so that typos have no effect.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use crate::wire;
 
@@ -78,7 +78,7 @@ wire! {
         /// Name of the machine that leaves
         pub name: String,
         /// Address of the machine. Finds a member that has never started, because it has no name
-        pub address: Ipv4Addr,
+        pub address: IpAddr,
     }
 
     #[derive(Copy, Eq)]

@@ -3,7 +3,7 @@
 //! A request is a line of JSON. The reply is a line, too: `{"Ok": document}` or `{"Err": text}`. The bytes of a snapshot
 //! follow the line.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ pub enum EtcdRequest {
     /// Removes the member of another machine, which leaves the cluster.
     Remove {
         name: String,
-        address: Ipv4Addr,
+        address: IpAddr,
     },
     /// Takes a snapshot, or reads a stored one.
     Snapshot {

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::families::{Family, Ip as _};
 use crate::is_default;
 use crate::oidc::Oidc;
 
@@ -200,19 +201,23 @@ impl fmt::Display for SysctlPattern {
     }
 }
 
-/// The prefix length of each node's part of the pod subnet: 256 addresses, or fewer in a small subnet.
+/// The prefix length of each node's part of the pod subnet: for IPv4 `chosen`, or else 256 addresses, or fewer in a
+/// small subnet.
 #[must_use]
-pub fn node_pod_prefix(pods: Ipv4Net) -> u8 {
-    match pods.prefix_len() {
-        ..=22 => 24,
-        small => small.saturating_add(2).min(28),
+pub fn node_pod_prefix(pods: IpNet, chosen: Option<u8>) -> u8 {
+    match (pods.family(), chosen, pods.prefix_len()) {
+        (Family::V6, ..) => 64,
+        (_, Some(chosen), _) => chosen,
+        (.., ..=22) => 24,
+        (.., small) => small.saturating_add(2).min(28),
     }
 }
 
 /// The addresses of a node for pods, without those of the network, the bridge and broadcasts.
 #[must_use]
-pub fn pod_addresses(pods: Ipv4Net) -> u32 {
-    (1_u32 << (32 - node_pod_prefix(pods))) - 3
+pub fn pod_addresses(pods: IpNet, chosen: Option<u8>) -> u32 {
+    let bits = pods.max_prefix_len().saturating_sub(node_pod_prefix(pods, chosen));
+    2_u32.saturating_pow(bits.into()).saturating_sub(3)
 }
 
 #[cfg(test)]

@@ -1,6 +1,4 @@
 //! How a machine connects to a network: NICs, bond, VLAN, MTU and routes.
-//!
-//! The types can hold IPv6 addresses. Descriptions refuse them for now.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,6 +8,7 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::families::Dual;
 use crate::is_default;
 use crate::mac::Mac;
 
@@ -68,7 +67,7 @@ pub struct Route {
 #[serde(deny_unknown_fields)]
 pub struct ExtraNetwork {
     pub name: String,
-    pub address: IpNet,
+    pub address: Dual<IpNet>,
     pub link: Link,
     #[serde(default, skip_serializing_if = "is_default")]
     pub routes: Vec<Route>,
@@ -78,7 +77,7 @@ pub struct ExtraNetwork {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExtraAddress {
-    pub address: IpAddr,
+    pub address: Dual<IpAddr>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub carries: BTreeSet<Traffic>,
 }
@@ -90,6 +89,15 @@ pub enum Traffic {
     Pods,
     Etcd,
     NodeApi,
+}
+
+impl fmt::Display for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.via {
+            Some(via) => write!(f, "{} via {via}", self.to),
+            None => write!(f, "{}", self.to),
+        }
+    }
 }
 
 impl fmt::Display for Traffic {

@@ -1,7 +1,10 @@
 //! Log forwarding: the table `[log]` of a cluster's description.
 
+use std::net::Ipv6Addr;
+
 use serde::{Deserialize, Serialize};
 
+use crate::host::{split_port, url_host};
 use crate::pem::Certificate;
 
 /// Log forwarding.
@@ -52,17 +55,17 @@ impl TryFrom<String> for SyslogServer {
     fn try_from(text: String) -> Result<Self, String> {
         let wrong = || format!("{text:?} is not tcp://HOST:PORT or tls://HOST:PORT");
         let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
-        let (host, port) = rest.rsplit_once(':').ok_or_else(wrong)?;
+        let (host, port) = split_port(rest);
         let tls = match scheme {
             "tcp" => false,
             "tls" => true,
             _ => return Err(wrong()),
         };
         let fits = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
-        if host.is_empty() || !host.chars().all(fits) {
+        if host.is_empty() || !(host.chars().all(fits) || host.parse::<Ipv6Addr>().is_ok()) {
             return Err(wrong());
         }
-        let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(wrong)?;
+        let port = port.and_then(|port| port.parse().ok()).filter(|port| *port != 0).ok_or_else(wrong)?;
         Ok(Self { tls, host: host.to_owned(), port })
     }
 }
@@ -70,6 +73,6 @@ impl TryFrom<String> for SyslogServer {
 impl From<SyslogServer> for String {
     fn from(server: SyslogServer) -> Self {
         let scheme = if server.tls { "tls" } else { "tcp" };
-        format!("{scheme}://{}:{}", server.host, server.port)
+        format!("{scheme}://{}:{}", url_host(&server.host), server.port)
     }
 }

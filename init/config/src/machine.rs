@@ -4,19 +4,22 @@
 //! checked by `slipway cluster new`. A config has only the secrets that the machine's parts need.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use crate::disk::{DiskSelector, DiskSize};
 use crate::encryption::EncryptionKeys;
 use crate::etcd_quota::EtcdQuota;
-use crate::kubernetes::Kubernetes;
-use crate::link::{ExtraAddress, ExtraNetwork, Link, Route, Traffic};
+use crate::families::{Dual, Ip as _, nth_address};
+use crate::host::url_host;
+use crate::kubernetes::{Kubernetes, node_pod_prefix};
+use crate::link::{ExtraAddress, Traffic};
 pub use crate::log::{Log, SyslogServer};
 use crate::name::{ClusterId, ClusterName, MachineName, Part, RoleName};
+pub use crate::network::{Addressing, Ipv6Settings, Network};
 use crate::node_label::Taint;
 use crate::pem::{Authority, Certificate, PrivateKey, PublicKey, Secret};
 use crate::pool::Pool;
@@ -27,7 +30,7 @@ use crate::snapshot_store::SnapshotStore;
 use crate::span::Span;
 use crate::system::System;
 use crate::volumes::Volumes;
-use crate::{families, is_default, mac};
+use crate::{is_default, mac};
 
 /// The newest schema that this crate reads.
 pub const SCHEMA: u32 = 5;
@@ -125,53 +128,19 @@ pub struct Header {
     pub expires: Timestamp,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct Network {
-    pub addressing: Addressing,
-    /// The address by which other machines know this one. A DHCP server must assign the same one.
-    /// Unspecified for pools.
-    #[serde(deserialize_with = "families::ipv4")]
-    pub address: Ipv4Addr,
-    /// DNS servers. Default: those of the DHCP lease.
-    #[serde(default)]
-    pub resolvers: Vec<Ipv4Addr>,
-    /// SNTP servers. Default: those of the DHCP lease.
-    #[serde(default)]
-    pub time_servers: Vec<Ipv4Addr>,
-    /// DNS names of more SNTP servers.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub time_server_names: Vec<String>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub link: Link,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub routes: Vec<Route>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub extra: Vec<ExtraNetwork>,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "mode", deny_unknown_fields, rename_all = "kebab-case")]
-pub enum Addressing {
-    Dhcp {},
-    Static {
-        /// Address and prefix length, such as `10.0.0.5/24`.
-        #[serde(deserialize_with = "families::ipv4")]
-        subnet: Ipv4Net,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        gateway: Option<Ipv4Addr>,
-    },
-}
-
 /// The cluster, as far as a machine has to know it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Cluster {
     pub endpoint: Endpoint,
-    #[serde(deserialize_with = "families::ipv4")]
-    pub pod_subnet: Ipv4Net,
-    #[serde(deserialize_with = "families::ipv4")]
-    pub service_subnet: Ipv4Net,
+    pub pod_subnet: Dual<IpNet>,
+    /// The prefix length of each node's IPv4 subnet for pods, if it does not follow from `pod_subnet`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub node_prefix: Option<u8>,
+    pub service_subnet: Dual<IpNet>,
+    /// Each is a ServiceCIDR.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub more_services: Vec<IpNet>,
     /// The DNS zone of the cluster, such as `cluster.local`.
     pub domain: String,
     #[serde(default, skip_serializing_if = "Kubernetes::is_default")]
@@ -180,7 +149,7 @@ pub struct Cluster {
     pub machines: Vec<Machine>,
     /// Subnets in which each address may be a worker's, including those of pools.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub workers: Vec<Ipv4Net>,
+    pub workers: Vec<IpNet>,
     /// Control planes know all pools, and members their own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pools: Vec<Pool>,
@@ -190,12 +159,12 @@ pub struct Cluster {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Endpoint {
-    /// A DNS name or an IPv4 address.
+    /// A DNS name or an address, without brackets.
     pub host: String,
     pub port: u16,
     /// An address that one of the load balancers has at any time, or one of the control planes if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub virtual_address: Option<Ipv4Addr>,
+    pub virtual_address: Option<Dual<IpAddr>>,
 }
 
 /// Certificates of the node API. No machine has the CA key: with it, root on one machine could make
@@ -217,8 +186,7 @@ pub struct Api {
 pub struct Machine {
     pub name: MachineName,
     pub parts: BTreeSet<Part>,
-    #[serde(deserialize_with = "families::ipv4")]
-    pub address: Ipv4Addr,
+    pub address: Dual<IpAddr>,
     /// Labels of its Node, including the zone.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
@@ -381,10 +349,14 @@ impl MachineConfig {
     }
 
     /// This machine's address in the network that carries `traffic`.
-    pub fn address_for(&self, traffic: Traffic) -> Ipv4Addr {
+    pub fn address_for(&self, traffic: Traffic) -> IpAddr {
+        self.addresses_for(traffic).first
+    }
+
+    pub fn addresses_for(&self, traffic: Traffic) -> Dual<IpAddr> {
         self.cluster
             .machine(&self.header.machine)
-            .map_or(self.network.address, |own| own.address_for(traffic))
+            .map_or(self.network.address, |own| own.addresses_for(traffic))
     }
 
     /// Parses a payload, after its signature has been verified. Unknown settings are refused; see [`crate::newer`].
@@ -417,42 +389,21 @@ impl PlainConfig {
     }
 }
 
-impl Network {
-    /// Whether the machine has one NIC without further settings.
-    pub fn is_plain(&self) -> bool {
-        is_default(&self.link) && self.extra.is_empty()
-    }
-
-    /// Why a machine with these settings can use `next` only after a reboot, or on trial.
-    pub fn needs_reboot_for(&self, next: &Self) -> Option<&'static str> {
-        if self.address != next.address {
-            return Some("its own address changes");
-        }
-        if self.addressing != next.addressing {
-            return Some("its subnet, gateway or way of addressing changes");
-        }
-        ((&self.link, &self.routes, &self.extra) != (&next.link, &next.routes, &next.extra))
-            .then_some("its NICs, bonds, VLANs, routes or extra networks change")
-    }
-}
-
 impl Machine {
     /// The machine's address in the network that carries `traffic`.
-    pub fn address_for(&self, traffic: Traffic) -> Ipv4Addr {
-        let mut extra = self.extra.iter().filter(|extra| extra.carries.contains(&traffic));
-        let address = extra.find_map(|extra| match extra.address {
-            IpAddr::V4(address) => Some(address),
-            IpAddr::V6(_) => None,
-        });
-        address.unwrap_or(self.address)
+    pub fn address_for(&self, traffic: Traffic) -> IpAddr {
+        self.addresses_for(traffic).first
     }
 
-    pub fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
-        let extra = self.extra.iter().filter_map(|extra| match extra.address {
-            IpAddr::V4(address) => Some(address),
-            IpAddr::V6(_) => None,
-        });
-        [self.address].into_iter().chain(extra)
+    pub fn addresses_for(&self, traffic: Traffic) -> Dual<IpAddr> {
+        self.extra
+            .iter()
+            .find(|extra| extra.carries.contains(&traffic))
+            .map_or(self.address, |extra| extra.address)
+    }
+
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.address.iter().chain(self.extra.iter().flat_map(|extra| extra.address.iter()))
     }
 
     /// Whether the machine runs a kubelet.
@@ -481,11 +432,16 @@ impl Cluster {
 
     /// A listed machine, or a member of a pool without its address.
     pub fn machine_or_member(&self, name: &MachineName) -> Option<Machine> {
-        let member = || Some(self.pool_of(name.as_str())?.member(name.clone(), Ipv4Addr::UNSPECIFIED));
+        let member = || {
+            Some(
+                self.pool_of(name.as_str())?
+                    .member(name.clone(), self.pod_subnet.first.family().unspecified().into()),
+            )
+        };
         self.machine(name).cloned().or_else(member)
     }
 
-    pub fn is_for_workers(&self, address: Ipv4Addr) -> bool {
+    pub fn is_for_workers(&self, address: IpAddr) -> bool {
         self.workers.iter().any(|subnet| subnet.contains(&address))
     }
 
@@ -495,9 +451,8 @@ impl Cluster {
 
     /// Whether the API is behind a load balancer of somebody else, as far as the config shows.
     pub fn has_foreign_endpoint(&self) -> bool {
-        let is_endpoint = |machine: &Machine| {
-            machine.parts.contains(&Part::Lb) || machine.address.to_string() == self.endpoint.host
-        };
+        let is_endpoint =
+            |machine: &Machine| machine.parts.contains(&Part::Lb) || self.endpoint.is_at(machine);
         self.endpoint.virtual_address.is_none() && !self.machines.iter().any(is_endpoint)
     }
 
@@ -506,24 +461,40 @@ impl Cluster {
         if self.with_part(Part::Lb).next().is_some() { Part::Lb } else { Part::ControlPlane }
     }
 
+    /// The prefix length of each node's part of `pods`.
+    pub fn node_prefix_in(&self, pods: IpNet) -> u8 {
+        node_pod_prefix(pods, self.node_prefix)
+    }
+
     /// The address of the Service `kubernetes`: the first one of the subnet.
-    pub fn api_service_address(&self) -> Ipv4Addr {
-        nth_address(self.service_subnet, 1)
+    pub fn api_service_address(&self) -> IpAddr {
+        nth_address(self.service_subnet.first, 1)
     }
 
     /// The address of the cluster's DNS: the tenth one of the Service subnet.
-    pub fn dns_service_address(&self) -> Ipv4Addr {
-        nth_address(self.service_subnet, 10)
+    pub fn dns_service_address(&self) -> IpAddr {
+        nth_address(self.service_subnet.first, 10)
     }
-}
-
-fn nth_address(subnet: Ipv4Net, n: u32) -> Ipv4Addr {
-    Ipv4Addr::from(u32::from(subnet.network()).saturating_add(n))
 }
 
 impl Endpoint {
     pub fn url(&self) -> String {
-        format!("https://{}:{}", self.host, self.port)
+        format!("https://{}:{}", url_host(&self.host), self.port)
+    }
+
+    pub fn is_at(&self, machine: &Machine) -> bool {
+        self.host.parse().is_ok_and(|host| machine.address.includes(host))
+    }
+
+    /// The VIPs, and the host if it is an address.
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.virtual_address.into_iter().flat_map(Dual::iter).chain(self.host.parse::<IpAddr>())
+    }
+
+    /// Whether clients lose this endpoint when `next` replaces it. A second family takes nothing from them.
+    pub fn moves_to(&self, next: &Self) -> bool {
+        let first = |endpoint: &Self| endpoint.virtual_address.map(|address| address.first);
+        self.url() != next.url() || first(self) != first(next)
     }
 }
 

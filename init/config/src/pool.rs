@@ -1,11 +1,12 @@
 //! Pools: any number of workers with one config. A member's name is the pool's, followed by a hash of the member's key.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::families::Dual;
 use crate::machine::Machine;
 use crate::node_label::Taint;
 use crate::{MachineName, Part, Span, is_default};
@@ -22,7 +23,7 @@ pub const ROSTER: &str = "/api/v1/namespaces/kube-system/configmaps/slipway-memb
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Pool {
     pub name: MachineName,
-    pub subnets: Vec<Ipv4Net>,
+    pub subnets: Vec<IpNet>,
     pub max: usize,
     #[serde(default, skip_serializing_if = "is_default")]
     pub needs_approval: bool,
@@ -34,7 +35,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    pub fn has_address(&self, address: Ipv4Addr) -> bool {
+    pub fn has_address(&self, address: IpAddr) -> bool {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
     }
 
@@ -42,7 +43,7 @@ impl Pool {
         split(name).is_some_and(|(pool, _)| pool == self.name.as_str())
     }
 
-    pub fn member(&self, name: MachineName, address: Ipv4Addr) -> Machine {
+    pub fn member(&self, name: MachineName, address: Dual<IpAddr>) -> Machine {
         let (mut labels, taints) = (self.labels.clone(), self.taints.clone());
         labels.insert(LABEL.to_owned(), self.name.to_string());
         Machine { name, parts: [Part::Worker].into(), address, labels, taints, extra: Vec::new() }

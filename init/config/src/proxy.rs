@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::host::split_port;
 use crate::is_default;
 use crate::pem::Secret;
 use crate::registry::HttpUrl;
@@ -42,7 +43,7 @@ impl Proxy {
     /// Whether `no_proxy` names the server, by the rules of Go programs.
     #[must_use]
     pub fn is_bypassed_for(&self, server: &HttpUrl) -> bool {
-        let host = server.host().split(':').next().unwrap_or_default().to_ascii_lowercase();
+        let host = split_port(server.host()).0.to_ascii_lowercase();
         self.no_proxy.iter().any(|entry| match (entry.parse::<IpNet>(), host.parse::<IpAddr>()) {
             (Ok(subnet), Ok(address)) => subnet.contains(&address),
             _ => host == *entry || host.ends_with(&format!(".{}", entry.trim_start_matches(['*', '.']))),

@@ -1,7 +1,10 @@
 //! Container registries: mirrors, private CAs and credentials.
 
+use std::net::Ipv6Addr;
+
 use serde::{Deserialize, Serialize};
 
+use crate::host::split_port;
 use crate::pem::{Certificate, Secret};
 
 /// Registries, each host at most once.
@@ -159,6 +162,9 @@ impl TryFrom<String> for HttpUrl {
         let fits = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
         match split(&text) {
             Some((host, path)) if is_host(host) && path.chars().all(fits) => Ok(Self(text)),
+            Some((host, _)) if host.parse::<Ipv6Addr>().is_ok() => {
+                Err(format!("{text:?} needs brackets, as in https://[fd00::5]:5000"))
+            }
             _ => Err(format!("{text:?} is not https://HOST[:PORT][/PATH] or http://HOST[:PORT][/PATH]")),
         }
     }
@@ -176,9 +182,10 @@ fn split(url: &str) -> Option<(&str, &str)> {
 }
 
 fn is_host(text: &str) -> bool {
-    let (name, port) = text.split_once(':').map_or((text, None), |(name, port)| (name, Some(port)));
-    name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'.')
+    let (name, port) = split_port(text);
+    let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'.');
+    (is_name || text.starts_with('[') && name.parse::<Ipv6Addr>().is_ok())
         && port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port != 0))
 }
 

@@ -57,6 +57,8 @@ const SETTINGS: &[(Needs, &str, &str)] = &[
     (Schema(5), "", "volumes mirror disk-recovery"),
     (Schema(5), "header", "pool"),
     (Schema(5), "cluster", "workers pools"),
+    (Schema(5), "network", "ipv6"),
+    (OnNodes(5), "cluster", "node-prefix more-services"),
     (OnNodes(5), "system", "platform"),
 ];
 const AUTHORITY: &str = "certificate key trust-bundle";

@@ -1,9 +1,10 @@
 //! The servers that set a machine's clock.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use serde::Deserialize;
 
+use crate::host::bare_host;
 use crate::name::is_domain;
 
 /// Used if neither the config nor the DHCP lease names a server. Talos has the same default.
@@ -14,7 +15,7 @@ pub const DEFAULT: &str = "time.cloudflare.com";
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String")]
 pub enum TimeServer {
-    Address(Ipv4Addr),
+    Address(IpAddr),
     /// A DNS name.
     Name(String),
 }
@@ -23,10 +24,10 @@ impl TryFrom<String> for TimeServer {
     type Error = String;
     fn try_from(text: String) -> Result<Self, String> {
         let name = text.to_ascii_lowercase();
-        match text.parse() {
+        match bare_host(&text).parse() {
             Ok(address) => Ok(Self::Address(address)),
             Err(_) if is_domain(&name) => Ok(Self::Name(name)),
-            Err(_) => Err(format!("{text:?} is neither an IPv4 address nor a DNS name")),
+            Err(_) => Err(format!("{text:?} is neither an IP address nor a DNS name")),
         }
     }
 }

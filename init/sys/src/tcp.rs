@@ -2,17 +2,18 @@
 #![allow(unsafe_code)]
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd};
 use std::time::Duration;
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, ipproto, socket_with, sockopt};
 
 /// Opens a socket that sends whole TCP segments from an address of this machine. The type only lends its methods.
-pub fn open_raw(from: Ipv4Addr) -> io::Result<UdpSocket> {
+pub fn open_raw(from: IpAddr) -> io::Result<UdpSocket> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = socket_with(AddressFamily::INET, SocketType::RAW, flags, Some(ipproto::TCP))?;
-    bind(&socket, &SocketAddrV4::new(from, 0))?;
+    let family = if from.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let socket = socket_with(family, SocketType::RAW, flags, Some(ipproto::TCP))?;
+    bind(&socket, &SocketAddr::new(from, 0))?;
     Ok(socket.into())
 }
 

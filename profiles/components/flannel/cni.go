@@ -11,8 +11,16 @@ import (
 const bridge = "cni0"
 
 // cniConfig configures the bridge plugin as flannel's own CNI plugin would.
-func cniConfig(network, subnet string, mtu int) ([]byte, error) {
+func cniConfig(families []family) ([]byte, error) {
 	type object = map[string]any
+	var ranges [][]object
+	var routes []object
+	mtu := families[0].mtu
+	for _, f := range families {
+		ranges = append(ranges, []object{{"subnet": f.subnet}})
+		routes = append(routes, object{"dst": f.pods})
+		mtu = min(mtu, f.mtu)
+	}
 	return json.MarshalIndent(object{
 		"cniVersion": "1.0.0",
 		"name":       "cbr0",
@@ -29,8 +37,8 @@ func cniConfig(network, subnet string, mtu int) ([]byte, error) {
 				"ipMasq": false,
 				"ipam": object{
 					"type":   "host-local",
-					"ranges": [][]object{{{"subnet": subnet}}},
-					"routes": []object{{"dst": network}},
+					"ranges": ranges,
+					"routes": routes,
 					// Leases must not outlive the pods, which end with a reboot.
 					"dataDir": "/run/cni/networks",
 				},
@@ -47,8 +55,8 @@ func cniConfig(network, subnet string, mtu int) ([]byte, error) {
 }
 
 // writeCNIConfig replaces the file atomically, because containerd watches the directory.
-func writeCNIConfig(path, network, subnet string, mtu int) error {
-	config, err := cniConfig(network, subnet, mtu)
+func writeCNIConfig(path string, families []family) error {
+	config, err := cniConfig(families)
 	if err != nil {
 		return err
 	}

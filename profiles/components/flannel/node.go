@@ -11,17 +11,17 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// waitForPodCIDR waits until the node exists and the controller manager has given it a subnet.
-func waitForPodCIDR(ctx context.Context, kubeconfig, name string) error {
+// waitForPodCIDRs waits until the node exists and the controller manager has given it its subnets.
+func waitForPodCIDRs(ctx context.Context, kubeconfig, name string) ([]string, error) {
 	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 	if err != nil {
-		return fmt.Errorf("reading %s: %w", kubeconfig, err)
+		return nil, fmt.Errorf("reading %s: %w", kubeconfig, err)
 	}
 	// Limits an attempt when the API server does not answer.
 	config.Timeout = 5 * time.Second
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
-		return fmt.Errorf("reading %s: %w", kubeconfig, err)
+		return nil, fmt.Errorf("reading %s: %w", kubeconfig, err)
 	}
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
@@ -33,7 +33,7 @@ func waitForPodCIDR(ctx context.Context, kubeconfig, name string) error {
 		case node.Spec.PodCIDR == "":
 			why = "it has no pod subnet yet"
 		default:
-			return nil
+			return node.Spec.PodCIDRs, nil
 		}
 		if why != said {
 			klog.Infof("waiting for node %s: %s", name, why)
@@ -41,7 +41,7 @@ func waitForPodCIDR(ctx context.Context, kubeconfig, name string) error {
 		}
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
+			return nil, ctx.Err()
 		case <-tick.C:
 		}
 	}

@@ -19,6 +19,21 @@ const (
 	themselves = "themselves"
 )
 
+// syntax has the words in which the rules for IPv4 and IPv6 differ.
+type syntax struct{ header, addressType, setSuffix, unreachable string }
+
+var (
+	ipv4 = syntax{"ip", "ipv4_addr", "", "icmp host-unreachable"}
+	ipv6 = syntax{"ip6", "ipv6_addr", "-v6", "icmpv6 addr-unreachable"}
+)
+
+func syntaxOf(addressOrSubnet string) syntax {
+	if isIPv6(addressOrSubnet) {
+		return ipv6
+	}
+	return ipv4
+}
+
 func policyTable() (knftables.Interface, *knftables.Transaction, error) {
 	nft, err := knftables.New(knftables.InetFamily, "network-policies")
 	if err != nil {
@@ -26,16 +41,18 @@ func policyTable() (knftables.Interface, *knftables.Transaction, error) {
 	}
 	tx := nft.NewTransaction()
 	tx.Add(&knftables.Table{})
-	tx.Add(&knftables.Set{Name: openPods, Type: "ipv4_addr"})
-	tx.Add(&knftables.Set{Name: isolatedPods, Type: "ipv4_addr"})
-	tx.Add(&knftables.Set{Name: themselves, Type: "ipv4_addr . ipv4_addr"})
+	for _, s := range []syntax{ipv4, ipv6} {
+		tx.Add(&knftables.Set{Name: openPods + s.setSuffix, Type: s.addressType})
+		tx.Add(&knftables.Set{Name: isolatedPods + s.setSuffix, Type: s.addressType})
+		tx.Add(&knftables.Set{Name: themselves + s.setSuffix, Type: s.addressType + " . " + s.addressType})
+	}
 	return nft, tx, nil
 }
 
 // writePolicyRules drops new connections of pods until network-policies knows them.
 //
 // The node's own traffic with its pods does not pass the hook `forward`, so no policy applies to it.
-func writePolicyRules(ctx context.Context, subnet string) error {
+func writePolicyRules(ctx context.Context, families []family) error {
 	nft, tx, err := policyTable()
 	if err != nil {
 		return err
@@ -50,18 +67,30 @@ func writePolicyRules(ctx context.Context, subnet string) error {
 	})
 	tx.Flush(&knftables.Chain{Name: "forward"})
 	rule := func(chain, rule string) { tx.Add(&knftables.Rule{Chain: chain, Rule: rule}) }
-	isUnknown := func(field string) string {
-		return fmt.Sprintf("%s %s %s != @%s %s != @%s", field, subnet, field, openPods, field, isolatedPods)
-	}
 	// Pods have link-local addresses, which no policy knows.
-	rule("forward", fmt.Sprintf("meta nfproto ipv6 iifname %q drop", bridge))
+	if isIPv6(families[len(families)-1].subnet) {
+		// Unlike ARP, neighbour discovery passes this hook.
+		rule("forward", "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept")
+		rule("forward", fmt.Sprintf("iifname %q ip6 saddr fe80::/10 drop", bridge))
+		rule("forward", fmt.Sprintf("iifname %q ip6 daddr { fe80::/10, ff00::/8 } drop", bridge))
+	} else {
+		rule("forward", fmt.Sprintf("meta nfproto ipv6 iifname %q drop", bridge))
+	}
 	rule("forward", "ct state established,related accept")
-	rule("forward", "ip saddr . ip daddr @"+themselves+" accept")
-	rule("forward", isUnknown("ip saddr")+" drop")
-	// Most often a pod that has ended.
-	rule("forward", isUnknown("ip daddr")+" reject with icmp host-unreachable")
-	rule("forward", "ip saddr @"+isolatedPods+" goto decide")
-	rule("forward", "ip daddr @"+isolatedPods+" goto decide")
+	for _, f := range families {
+		s := syntaxOf(f.subnet)
+		from, to := s.header+" saddr", s.header+" daddr"
+		open, isolated := " @"+openPods+s.setSuffix, " @"+isolatedPods+s.setSuffix
+		isUnknown := func(field string) string {
+			return fmt.Sprintf("%s %s %s !=%s %s !=%s", field, f.subnet, field, open, field, isolated)
+		}
+		rule("forward", from+" . "+to+" @"+themselves+s.setSuffix+" accept")
+		rule("forward", isUnknown(from)+" drop")
+		// Most often a pod that has ended.
+		rule("forward", isUnknown(to)+" reject with "+s.unreachable)
+		rule("forward", from+isolated+" goto decide")
+		rule("forward", to+isolated+" goto decide")
+	}
 	// Upstream's parser needs whole headers.
 	rule("decide", "ct state invalid drop")
 	rule("decide", fmt.Sprintf("queue to %d", policyQueue))
@@ -79,8 +108,9 @@ func writePods(ctx context.Context, pods classified) error {
 	}
 	add := func(set string, addresses []string, key func(string) []string) {
 		tx.Flush(&knftables.Set{Name: set})
+		tx.Flush(&knftables.Set{Name: set + ipv6.setSuffix})
 		for _, address := range addresses {
-			tx.Add(&knftables.Element{Set: set, Key: key(address)})
+			tx.Add(&knftables.Element{Set: set + syntaxOf(address).setSuffix, Key: key(address)})
 		}
 	}
 	one := func(address string) []string { return []string{address} }

@@ -1,7 +1,7 @@
 //! A cloud's load balancer. Like that of AWS, it drops a connection that it would send back to its client.
 
 use std::cell::Cell;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 struct Target {
-    address: SocketAddrV4,
+    address: SocketAddr,
     forward: SocketAddr,
     is_up: Rc<Cell<bool>>,
 }
@@ -50,7 +50,7 @@ impl Gateway {
         };
         let for_machines = next.clone();
         self.publish_by(spec.port, move |client| {
-            Some(for_machines()).filter(|it| client != Some((*it.address.ip()).into())).map(|it| it.forward)
+            Some(for_machines()).filter(|it| client != Some(it.address.ip())).map(|it| it.forward)
         });
         self.forward_by(move || next().address).await
     }

@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(super) const LISTENERS: usize = 16;
 /// Accepts connections until the task is aborted, which closes them too.
 pub(super) async fn forward(
     listener: TcpListener,
-    choose: impl Fn() -> SocketAddrV4,
+    choose: impl Fn() -> SocketAddr,
     stack: Rc<RefCell<Stack>>,
 ) {
     let mut connections = JoinSet::new();
@@ -81,7 +81,7 @@ pub(super) async fn publish(
     }
 }
 
-async fn serve(client: TcpStream, target: SocketAddrV4, stack: &Rc<RefCell<Stack>>) {
+async fn serve(client: TcpStream, target: SocketAddr, stack: &Rc<RefCell<Stack>>) {
     match Connection::open(stack, target).await {
         Ok(connection) => copy(client, connection).await,
         Err(_) => reset(&client),

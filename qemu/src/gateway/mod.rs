@@ -9,7 +9,7 @@ mod relay;
 mod stack;
 
 use std::cell::RefCell;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
 use tokio::net::TcpListener;
@@ -38,11 +38,11 @@ impl Gateway {
     }
 
     /// Forwards a free port of the host's loopback to `target`, and returns the port's address.
-    pub async fn forward(&self, target: SocketAddrV4) -> Result<SocketAddr> {
+    pub async fn forward(&self, target: SocketAddr) -> Result<SocketAddr> {
         self.forward_by(move || target).await
     }
 
-    async fn forward_by(&self, choose: impl Fn() -> SocketAddrV4 + 'static) -> Result<SocketAddr> {
+    async fn forward_by(&self, choose: impl Fn() -> SocketAddr + 'static) -> Result<SocketAddr> {
         let target = choose();
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let listener = TcpListener::bind(any).await.doing(|| format!("opening a port for {target}"))?;

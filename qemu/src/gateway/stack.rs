@@ -3,14 +3,14 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use smoltcp::iface::{Config, Interface, SocketHandle, SocketSet};
 use smoltcp::socket::tcp::{self, State};
-use smoltcp::wire::{HardwareAddress, IpAddress, IpCidr};
+use smoltcp::wire::{HardwareAddress, IpCidr};
 use tokio::sync::Notify;
 
 use super::device::Port;
@@ -54,9 +54,9 @@ impl Stack {
         config.random_seed = RandomState::new().hash_one(std::process::id());
         let mut interface = Interface::new(config, &mut port, smoltcp::time::Instant::ZERO);
         interface.update_ip_addrs(|addresses| {
-            for (address, prefix) in &gateways {
+            for gateway in &gateways {
                 // The list has room for eight. Connections to further subnets come from the first address.
-                let _ = addresses.push(IpCidr::new(IpAddress::Ipv4(*address), *prefix));
+                let _ = addresses.push(IpCidr::new(gateway.addr().into(), gateway.prefix_len()));
             }
         });
         let spread = RandomState::new().hash_one(gateways) % u64::from(u16::MAX - FIRST_PORT);
@@ -150,14 +150,14 @@ impl Connection {
     }
 
     /// Connects to a machine.
-    pub(super) async fn open(stack: &Rc<RefCell<Stack>>, target: SocketAddrV4) -> Result<Self, Ended> {
+    pub(super) async fn open(stack: &Rc<RefCell<Stack>>, target: SocketAddr) -> Result<Self, Ended> {
         let connection = {
             let mut inner = stack.borrow_mut();
             let port = inner.local_port();
             let handle = inner.sockets.add(socket());
             let Stack { interface, sockets, .. } = &mut *inner;
             let socket = sockets.get_mut::<tcp::Socket>(handle);
-            let started = socket.connect(interface.context(), (*target.ip(), target.port()), port);
+            let started = socket.connect(interface.context(), (target.ip(), target.port()), port);
             let connection = Connection { stack: Rc::clone(stack), handle };
             if let Err(error) = started {
                 drop(inner);

@@ -1,6 +1,6 @@
 //! The description of a machine, a part of `lab.json`.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -181,7 +181,7 @@ pub struct MachineSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub emulator: Option<QemuProgram>,
     /// DHCP reserves it for the machine.
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     /// Default: one, with `mac` and `address`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cables: Vec<CableSpec>,

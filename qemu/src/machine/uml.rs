@@ -149,7 +149,7 @@ pub(crate) fn longest_socket(place: &Place) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
+    use std::net::{IpAddr, Ipv4Addr};
 
     use super::super::boot_loader::Selected;
     use super::super::spec::{Disk, NicModel};
@@ -173,7 +173,7 @@ mod tests {
             bmc: false,
             tpm: false,
             emulator: None,
-            address: Ipv4Addr::new(10, 77, 0, 21),
+            address: IpAddr::V4(Ipv4Addr::new(10, 77, 0, 21)),
             cpu: Some(1),
             vcpus: 1,
         };

@@ -1,15 +1,15 @@
 //! ARP (RFC 826): answers requests for the gateway's address, and reads where other addresses are.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use etherparse::{ArpEthIpv4Packet, ArpOperation, ArpPacketSlice, PacketBuilder};
 
 use crate::{Mac, Network};
 
 /// The sender of an ARP packet: its address and its NIC.
-pub(super) fn sender(packet: &ArpPacketSlice<'_>) -> Option<(Ipv4Addr, Mac)> {
+pub(super) fn sender(packet: &ArpPacketSlice<'_>) -> Option<(IpAddr, Mac)> {
     let packet = packet.to_packet().try_eth_ipv4().ok()?;
-    Some((packet.sender_ipv4_addr(), Mac(packet.sender_mac)))
+    Some((packet.sender_ipv4_addr().into(), Mac(packet.sender_mac)))
 }
 
 /// The frame that answers a request for the gateway's address.
@@ -21,7 +21,7 @@ pub(super) fn answer(packet: &ArpPacketSlice<'_>, network: &Network) -> Option<V
     let reply = ArpEthIpv4Packet {
         operation: ArpOperation::REPLY,
         sender_mac: Network::GATEWAY_MAC.0,
-        sender_ipv4: network.gateway.octets(),
+        sender_ipv4: request.target_ipv4,
         target_mac: request.sender_mac,
         target_ipv4: request.sender_ipv4,
     };

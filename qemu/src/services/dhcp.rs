@@ -1,7 +1,10 @@
 //! A DHCPv4 server for the reserved addresses of `Network`. It has no pool and no lease database.
 
+use std::net::{IpAddr, Ipv4Addr};
+
 use dhcproto::v4::{DhcpOption, Flags, Message, MessageType, Opcode, OptionCode};
 use dhcproto::{Decodable, Decoder, Encodable, Encoder};
+use ipnet::Ipv4Net;
 
 use crate::{Host, Mac, Network};
 
@@ -28,7 +31,8 @@ pub(super) fn answer(request: &[u8], network: &Network) -> Option<Answer> {
         return None;
     };
     let kind = decide(&request, host, network)?;
-    let reply = build(&request, kind, host, network);
+    let IpAddr::V4(address) = host.address else { return None };
+    let reply = build(&request, kind, (&host.name, address), network.gateway_v4()?);
     let mut payload = Vec::with_capacity(320);
     reply.encode(&mut Encoder::new(&mut payload)).ok()?;
     Some(Answer { payload, broadcast: request.flags().broadcast() })
@@ -64,7 +68,12 @@ fn decide(request: &Message, host: &Host, network: &Network) -> Option<MessageTy
     }
 }
 
-fn build(request: &Message, kind: MessageType, host: &Host, network: &Network) -> Message {
+fn build(
+    request: &Message,
+    kind: MessageType,
+    (name, address): (&str, Ipv4Addr),
+    network: Ipv4Net,
+) -> Message {
     let mut reply = Message::default();
     reply
         .set_opcode(Opcode::BootReply)
@@ -73,15 +82,15 @@ fn build(request: &Message, kind: MessageType, host: &Host, network: &Network) -
         .set_chaddr(request.chaddr());
     let informed = request.opts().msg_type() == Some(MessageType::Inform);
     if kind != MessageType::Nak {
-        reply.set_siaddr(network.gateway);
+        reply.set_siaddr(network.addr());
         reply.set_ciaddr(request.ciaddr());
         if !informed {
-            reply.set_yiaddr(host.address);
+            reply.set_yiaddr(address);
         }
     }
     let options = reply.opts_mut();
     options.insert(DhcpOption::MessageType(kind));
-    options.insert(DhcpOption::ServerIdentifier(network.gateway));
+    options.insert(DhcpOption::ServerIdentifier(network.addr()));
     if kind == MessageType::Nak {
         return reply;
     }
@@ -90,16 +99,15 @@ fn build(request: &Message, kind: MessageType, host: &Host, network: &Network) -
     }
     options.insert(DhcpOption::SubnetMask(network.netmask()));
     options.insert(DhcpOption::BroadcastAddr(network.broadcast()));
-    options.insert(DhcpOption::Router(vec![network.gateway]));
-    options.insert(DhcpOption::DomainNameServer(vec![network.gateway]));
-    options.insert(DhcpOption::NtpServers(vec![network.gateway]));
-    options.insert(DhcpOption::Hostname(host.name.clone()));
+    options.insert(DhcpOption::Router(vec![network.addr()]));
+    options.insert(DhcpOption::DomainNameServer(vec![network.addr()]));
+    options.insert(DhcpOption::NtpServers(vec![network.addr()]));
+    options.insert(DhcpOption::Hostname(name.to_owned()));
     reply
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
 
     use super::*;
     use crate::network::tests::example;
@@ -127,7 +135,7 @@ mod tests {
         let offer = reply(&request(MessageType::Discover, W1, None)).unwrap();
         assert_eq!(offer.opts().msg_type(), Some(MessageType::Offer));
         assert_eq!(offer.yiaddr(), W1_ADDRESS);
-        let gateway = vec![example().gateway];
+        let gateway = vec![example().gateway_v4().unwrap().addr()];
         let option = |code| offer.opts().get(code).cloned();
         assert_eq!(option(OptionCode::Router), Some(DhcpOption::Router(gateway.clone())));
         assert_eq!(option(OptionCode::DomainNameServer), Some(DhcpOption::DomainNameServer(gateway.clone())));
@@ -174,7 +182,7 @@ mod tests {
             }
             reply(&message.to_vec().unwrap())
         };
-        assert!(renew(Some(example().gateway)).is_none());
+        assert!(renew(Some(example().gateway_v4().unwrap().addr())).is_none());
         assert_eq!(renew(None).unwrap().opts().msg_type(), Some(MessageType::Ack));
     }
 

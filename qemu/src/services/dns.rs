@@ -2,10 +2,13 @@
 //!
 //! The lab has no uplink, so every other name gets NXDOMAIN: resolvers then fail at once instead of retrying.
 
+use std::net::IpAddr;
+
 use crate::Network;
 
 const HEADER: usize = 12;
 const TYPE_A: u16 = 1;
+const TYPE_AAAA: u16 = 28;
 const TYPE_ANY: u16 = 255;
 const CLASS_IN: u16 = 1;
 /// Addresses do not change while a lab runs.
@@ -42,12 +45,16 @@ pub(super) fn answer(query: &[u8], network: &Network) -> Option<Vec<u8>> {
     };
     let asked = query.get(HEADER..question.end)?;
     let address = network.resolve(&question.name).filter(|_| question.class == CLASS_IN);
-    Some(match address {
+    let record = address.map(|address| match address {
+        IpAddr::V4(address) => (TYPE_A, address.octets().to_vec()),
+        IpAddr::V6(address) => (TYPE_AAAA, address.octets().to_vec()),
+    });
+    Some(match record {
         // A known name without a record of this type has an empty answer.
-        Some(_) if question.kind != TYPE_A && question.kind != TYPE_ANY => {
+        Some((kind, _)) if question.kind != kind && question.kind != TYPE_ANY => {
             reply(header, asked, NO_ERROR, None)
         }
-        Some(address) => reply(header, asked, NO_ERROR, Some(address.octets())),
+        Some(_) => reply(header, asked, NO_ERROR, record),
         None => reply(header, asked, NAME_ERROR, None),
     })
 }
@@ -81,22 +88,22 @@ fn parse_question(query: &[u8]) -> Option<Question> {
     })
 }
 
-fn reply(header: &[u8; HEADER], asked: &[u8], code: u8, address: Option<[u8; 4]>) -> Vec<u8> {
+fn reply(header: &[u8; HEADER], asked: &[u8], code: u8, record: Option<(u16, Vec<u8>)>) -> Vec<u8> {
     let [id_high, id_low, flags, ..] = *header;
     let recursion_desired = flags & 1;
     let questions = u8::from(!asked.is_empty());
-    let answers = u8::from(address.is_some());
+    let answers = u8::from(record.is_some());
     let mut bytes = vec![id_high, id_low];
     // An authoritative response. It offers recursion, because resolvers distrust servers without it.
     bytes.extend([0x84 | recursion_desired, 0x80 | code]);
     bytes.extend([0, questions, 0, answers, 0, 0, 0, 0]);
     bytes.extend(asked);
-    if let Some(address) = address {
+    if let Some((kind, address)) = record {
         bytes.extend([0xc0, 0x0c]); // the name of the question
-        bytes.extend(TYPE_A.to_be_bytes());
+        bytes.extend(kind.to_be_bytes());
         bytes.extend(CLASS_IN.to_be_bytes());
         bytes.extend(TTL_SECONDS.to_be_bytes());
-        bytes.extend([0, 4]);
+        bytes.extend([0, if kind == TYPE_A { 4 } else { 16 }]);
         bytes.extend(address);
     }
     bytes

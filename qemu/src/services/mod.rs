@@ -1,4 +1,4 @@
-//! The gateway's datagram services: ARP, DHCP, DNS and SNTP.
+//! The gateway's datagram services: ARP, neighbour discovery, DHCP, DNS and SNTP.
 //!
 //! Each is a pure function from a request to a reply. None shares code with the machines' own clients, so a misread
 //! specification cannot pass on both sides.
@@ -6,9 +6,10 @@
 mod arp;
 mod dhcp;
 mod dns;
+pub(crate) mod ndp;
 mod sntp;
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::SystemTime;
 
 use etherparse::{NetSlice, PacketBuilder, SlicedPacket, TransportSlice};
@@ -34,7 +35,7 @@ pub(crate) enum Verdict {
 struct Reply {
     payload: Vec<u8>,
     mac: Mac,
-    address: Ipv4Addr,
+    address: IpAddr,
     port: u16,
 }
 
@@ -43,7 +44,7 @@ struct Reply {
 pub(crate) struct Client {
     pub(crate) mac: Mac,
     /// Unspecified before DHCP has assigned one.
-    address: Ipv4Addr,
+    address: IpAddr,
     port: u16,
 }
 
@@ -57,49 +58,47 @@ pub(crate) struct Datagram {
 
 pub(crate) fn datagram(frame: &[u8], network: &Network) -> Option<Datagram> {
     let packet = SlicedPacket::from_ethernet(frame).ok()?;
-    let (NetSlice::Ipv4(ip), TransportSlice::Udp(udp)) = (packet.net?, packet.transport?) else {
+    let ((from, to), TransportSlice::Udp(udp)) = (ends(&packet.net?)?, packet.transport?) else {
         return None;
     };
-    let to = ip.header().destination_addr();
-    if to != network.gateway && to != Ipv4Addr::BROADCAST {
+    if !network.is_gateway(to) && to != Ipv4Addr::BROADCAST {
         return None;
     }
     let mac = Mac(frame.get(6..12)?.try_into().ok()?);
-    let client = Client { mac, address: ip.header().source_addr(), port: udp.source_port() };
+    let client = Client { mac, address: from, port: udp.source_port() };
     Some(Datagram { client, port: udp.destination_port(), payload: udp.payload().to_vec() })
 }
 
 /// The frame with a datagram from a port of the gateway to a client.
 pub(crate) fn reply(client: Client, port: u16, payload: &[u8], network: &Network) -> Option<Vec<u8>> {
     let (mac, address) = match client.address {
-        Ipv4Addr::UNSPECIFIED => (Mac::BROADCAST, Ipv4Addr::BROADCAST),
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Mac::BROADCAST, Ipv4Addr::BROADCAST.into()),
         address => (client.mac, address),
     };
     wrap(&Reply { payload: payload.to_vec(), mac, address, port: client.port }, network, port)
 }
 
-/// The IP and MAC address of the sender of an ARP frame.
-pub(crate) fn announced(frame: &[u8]) -> Option<(Ipv4Addr, Mac)> {
+/// The IP and MAC address of the sender of an ARP or NDP frame.
+pub(crate) fn announced(frame: &[u8]) -> Option<(IpAddr, Mac)> {
     match SlicedPacket::from_ethernet(frame).ok()?.net? {
         NetSlice::Arp(packet) => arp::sender(&packet),
-        _ => None,
+        _ => ndp::sender(frame),
     }
 }
 
 /// Decides about a frame that was sent to the gateway or to the broadcast address.
 pub(crate) fn consider(frame: &[u8], network: &Network, now: SystemTime) -> Verdict {
     let Ok(packet) = SlicedPacket::from_ethernet(frame) else { return Verdict::Ignore };
-    let (ip, udp) = match (&packet.net, &packet.transport) {
-        (Some(NetSlice::Arp(packet)), _) => {
-            return arp::answer(packet, network).map_or(Verdict::Ignore, Verdict::Reply);
-        }
-        (Some(NetSlice::Ipv4(ip)), Some(TransportSlice::Udp(udp))) => (ip, udp),
-        (Some(NetSlice::Ipv4(ip)), _) if ip.header().destination_addr() == network.gateway => {
-            return Verdict::Stack;
-        }
-        _ => return Verdict::Ignore,
+    if let Some(NetSlice::Arp(packet)) = &packet.net {
+        return arp::answer(packet, network).map_or(Verdict::Ignore, Verdict::Reply);
+    }
+    if let Some(reply) = ndp::answer(frame, network) {
+        return Verdict::Reply(reply);
+    }
+    let Some((from, to)) = packet.net.as_ref().and_then(ends) else { return Verdict::Ignore };
+    let Some(TransportSlice::Udp(udp)) = &packet.transport else {
+        return if network.is_gateway(to) { Verdict::Stack } else { Verdict::Ignore };
     };
-    let (from, to) = (ip.header().source_addr(), ip.header().destination_addr());
     let source = frame.get(6..12).and_then(|mac| mac.try_into().ok()).map_or(Mac::BROADCAST, Mac);
     let back = |payload| Reply { payload, mac: source, address: from, port: udp.source_port() };
 
@@ -108,12 +107,12 @@ pub(crate) fn consider(frame: &[u8], network: &Network, now: SystemTime) -> Verd
             payload: answer.payload,
             // The client has no address yet: only the limited broadcast is certain to reach it.
             mac: if answer.broadcast { Mac::BROADCAST } else { source },
-            address: Ipv4Addr::BROADCAST,
+            address: Ipv4Addr::BROADCAST.into(),
             port: DHCP_CLIENT,
         }),
-        DNS if to == network.gateway => dns::answer(udp.payload(), network).map(back),
-        NTP if to == network.gateway => sntp::answer(udp.payload(), now).map(back),
-        _ if to == network.gateway => return Verdict::Stack,
+        DNS if network.is_gateway(to) => dns::answer(udp.payload(), network).map(back),
+        NTP if network.is_gateway(to) => sntp::answer(udp.payload(), now).map(back),
+        _ if network.is_gateway(to) => return Verdict::Stack,
         _ => return Verdict::Ignore,
     };
     match reply.and_then(|reply| wrap(&reply, network, udp.destination_port())) {
@@ -123,12 +122,24 @@ pub(crate) fn consider(frame: &[u8], network: &Network, now: SystemTime) -> Verd
 }
 
 fn wrap(reply: &Reply, network: &Network, port: u16) -> Option<Vec<u8>> {
-    let builder = PacketBuilder::ethernet2(Network::GATEWAY_MAC.0, reply.mac.0)
-        .ipv4(network.gateway.octets(), reply.address.octets(), 64)
-        .udp(port, reply.port);
+    let builder = PacketBuilder::ethernet2(Network::GATEWAY_MAC.0, reply.mac.0);
+    let builder = match reply.address {
+        IpAddr::V4(to) => builder.ipv4(network.gateway_v4()?.addr().octets(), to.octets(), 64),
+        IpAddr::V6(to) => builder.ipv6(network.gateway_v6()?.addr().octets(), to.octets(), 64),
+    }
+    .udp(port, reply.port);
     let mut frame = Vec::with_capacity(builder.size(reply.payload.len()));
     builder.write_to_vec(&mut frame, &reply.payload).ok()?;
     Some(frame)
+}
+
+/// Source and destination.
+fn ends(packet: &NetSlice<'_>) -> Option<(IpAddr, IpAddr)> {
+    match packet {
+        NetSlice::Ipv4(ip) => Some((ip.header().source_addr().into(), ip.header().destination_addr().into())),
+        NetSlice::Ipv6(ip) => Some((ip.header().source_addr().into(), ip.header().destination_addr().into())),
+        NetSlice::Arp(_) => None,
+    }
 }
 
 #[cfg(test)]
@@ -138,9 +149,9 @@ mod tests {
 
     const W1: Mac = Mac([0x52, 0x54, 0, 0x4d, 0, 2]);
 
-    fn datagram(to: Ipv4Addr, port: u16, payload: &[u8]) -> Vec<u8> {
+    fn datagram(to: IpAddr, port: u16, payload: &[u8]) -> Vec<u8> {
         let builder = PacketBuilder::ethernet2(W1.0, Network::GATEWAY_MAC.0)
-            .ipv4([10, 77, 0, 21], to.octets(), 64)
+            .ipv4([10, 77, 0, 21], to.to_string().parse::<Ipv4Addr>().unwrap().octets(), 64)
             .udp(40_000, port);
         let mut frame = Vec::new();
         builder.write_to_vec(&mut frame, payload).unwrap();
@@ -151,7 +162,7 @@ mod tests {
     fn a_time_request_is_answered_to_its_source() {
         let mut request = [0; 48];
         request[0] = 0x23;
-        let frame = datagram(Ipv4Addr::new(10, 77, 0, 1), NTP, &request);
+        let frame = datagram(IpAddr::V4(Ipv4Addr::new(10, 77, 0, 1)), NTP, &request);
         let Verdict::Reply(reply) = consider(&frame, &example(), SystemTime::now()) else {
             panic!("no reply")
         };
@@ -165,7 +176,7 @@ mod tests {
     #[test]
     fn services_answer_at_the_gateways_address_and_other_ports_go_to_the_stack() {
         let network = example();
-        let elsewhere = datagram(Ipv4Addr::new(10, 77, 0, 9), NTP, &[0x23; 48]);
+        let elsewhere = datagram(IpAddr::V4(Ipv4Addr::new(10, 77, 0, 9)), NTP, &[0x23; 48]);
         assert_eq!(consider(&elsewhere, &network, SystemTime::now()), Verdict::Ignore);
         let closed = datagram(network.gateway, 9, b"x");
         assert_eq!(consider(&closed, &network, SystemTime::now()), Verdict::Stack);
@@ -181,9 +192,12 @@ mod tests {
         let packet = SlicedPacket::from_ethernet(&frame).unwrap();
         let Some(TransportSlice::Udp(udp)) = packet.transport else { panic!("no datagram") };
         assert_eq!((frame[..6] == W1.0, udp.source_port(), udp.destination_port()), (true, 69, 40_000));
-        let without = Client { address: Ipv4Addr::UNSPECIFIED, ..found.client };
+        let without = Client { address: Ipv4Addr::UNSPECIFIED.into(), ..found.client };
         assert_eq!(reply(without, 67, b"offer", &network).unwrap()[..6], Mac::BROADCAST.0);
-        assert!(super::datagram(&datagram(Ipv4Addr::new(10, 77, 0, 9), 69, b"read"), &network).is_none());
+        assert!(
+            super::datagram(&datagram(IpAddr::V4(Ipv4Addr::new(10, 77, 0, 9)), 69, b"read"), &network)
+                .is_none()
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! Orders to machines are answered before they take effect. Clients poll the status to see the effect.
 
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -100,7 +100,7 @@ async fn answer(request: Request, lab: &Lab) -> Reply {
     }
 }
 
-async fn forward(target: SocketAddrV4, lab: &Lab) -> Result<SocketAddr> {
+async fn forward(target: SocketAddr, lab: &Lab) -> Result<SocketAddr> {
     if let Some(present) = lab.forwards.borrow().iter().find(|forward| forward.target == target) {
         return Ok(present.host);
     }
@@ -116,7 +116,7 @@ fn reply(outcome: Result<(), String>) -> Reply {
 
 fn status(lab: &Lab) -> LabStatus {
     let forward = |forward: &ForwardStatus| ForwardStatus {
-        machine: lab.switch.machine_at(*forward.target.ip()),
+        machine: lab.switch.machine_at(forward.target.ip()),
         ..forward.clone()
     };
     let machine = |machine: &Machine| MachineStatus { faults: faults::of(lab, machine), ..machine.status() };

@@ -155,7 +155,7 @@ async fn build(
         let host = match spec
             .balancer
             .as_ref()
-            .filter(|it| forward.target == std::net::SocketAddrV4::new(spec.network.gateway, it.port))
+            .filter(|it| forward.target == std::net::SocketAddr::new(spec.network.gateway, it.port))
         {
             Some(balancer) => gateway.balance(balancer).await?,
             None => gateway.forward(forward.target).await?,

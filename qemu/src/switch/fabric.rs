@@ -4,11 +4,12 @@
 //! without a wire: its frames are answered here or put into an inbox for the TCP/IP stack.
 
 use std::collections::{HashMap, VecDeque};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::SystemTime;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
@@ -23,12 +24,13 @@ use super::table::{Route, Table};
 use super::vlans::{self, Vlans};
 use super::wire::{Sent, Wire};
 use crate::Framing;
-use crate::services::{self, Client, Datagram};
+use crate::services::{self, Client, Datagram, ndp};
 use crate::{CableSpec, Fault, Mac, Network};
 
 /// Destination, source and type.
 pub(crate) const ETHERNET_HEADER: usize = 14;
 const IPV4: [u8; 2] = [0x08, 0x00];
+const IPV6: [u8; 2] = [0x86, 0xdd];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct PortId(pub(super) usize);
@@ -82,8 +84,8 @@ pub(crate) struct Fabric {
     ports: Vec<Port>,
     table: Table,
     faults: LinkFaults,
-    /// The NIC behind each address: reservations, and what ARP announced since. A shared address moves that way.
-    neighbours: HashMap<Ipv4Addr, Mac>,
+    /// The NIC behind each address: reservations, and what ARP and NDP announced since. A shared address moves that way.
+    neighbours: HashMap<IpAddr, Mac>,
     pcap: Option<Pcap>,
     inbox: VecDeque<Vec<u8>>,
     inbox_filled: Rc<Notify>,
@@ -178,7 +180,7 @@ impl Fabric {
     }
 
     /// The machine that has announced an address last.
-    pub(super) fn machine_at(&self, address: Ipv4Addr) -> Option<&str> {
+    pub(super) fn machine_at(&self, address: IpAddr) -> Option<&str> {
         match self.table.port(*self.neighbours.get(&address)?)? {
             PortId::GATEWAY => None,
             PortId(index) => Some(&self.ports.get(index)?.name),
@@ -265,7 +267,7 @@ impl Fabric {
                         self.deliver(from, port, subnet, frame);
                     }
                 }
-                if from != PortId::GATEWAY && destination == Mac::BROADCAST {
+                if from != PortId::GATEWAY && destination.is_multicast() {
                     self.deliver_to_gateway(from, subnet, frame);
                 }
             }
@@ -304,7 +306,7 @@ impl Fabric {
         let address = ip_destination(frame);
         let target = address.and_then(|address| self.subnets.route(subnet, address)).unwrap_or(subnet);
         let network = self.subnets.get(target);
-        if target != subnet && address != Some(network.gateway) {
+        if target != subnet && !address.is_some_and(|address| network.is_gateway(address)) {
             // With the sender's port, so that partitions apply.
             return self.send_packet(from, &mut frame.to_vec());
         }
@@ -312,7 +314,8 @@ impl Fabric {
             return;
         }
         if !self.assigns_addresses
-            && services::datagram(frame, network).is_some_and(|found| found.port == services::DHCP_SERVER)
+            && (services::datagram(frame, network).is_some_and(|found| found.port == services::DHCP_SERVER)
+                || ndp::asks_for_router(frame))
         {
             return;
         }
@@ -361,8 +364,8 @@ impl Fabric {
 
     /// Sends a packet of the gateway's TCP/IP stack. `frame` has room for the Ethernet header before the packet.
     pub(crate) fn send_from_gateway(&mut self, frame: &mut [u8]) {
-        let Some(header) = frame.first_chunk_mut::<ETHERNET_HEADER>() else { return };
-        header[12..].copy_from_slice(&IPV4);
+        let Some((header, [version, ..])) = frame.split_first_chunk_mut::<ETHERNET_HEADER>() else { return };
+        header[12..].copy_from_slice(if *version >> 4 == 6 { &IPV6 } else { &IPV4 });
         self.send_packet(PortId::GATEWAY, frame);
     }
 
@@ -372,6 +375,13 @@ impl Fabric {
         let next = destination
             .and_then(|address| Some((*self.neighbours.get(&address)?, self.subnets.containing(address)?)));
         let (Some((mac, subnet)), Some(header)) = (next, frame.first_chunk_mut::<ETHERNET_HEADER>()) else {
+            // The sender repeats its packet.
+            if let Some(IpAddr::V6(address)) = destination
+                && let Some(subnet) = self.subnets.containing(address.into())
+                && let Some(question) = ndp::solicitation(address, self.subnets.get(subnet))
+            {
+                self.switch(PortId::GATEWAY, subnet, &question);
+            }
             return tracing::debug!(?destination, "no machine has this address");
         };
         header[..6].copy_from_slice(&mac.0);
@@ -389,9 +399,10 @@ impl Fabric {
         Rc::clone(&self.inbox_filled)
     }
 
-    /// The gateway's addresses and prefix lengths.
-    pub(crate) fn gateways(&self) -> Vec<(Ipv4Addr, u8)> {
-        self.subnets.all().map(|network| (network.gateway, network.prefix)).collect()
+    /// The gateway's addresses. Those of the first family come first.
+    pub(crate) fn gateways(&self) -> Vec<IpNet> {
+        let nth = |n| self.subnets.all().filter_map(move |network| network.gateways().nth(n));
+        nth(0).chain(nth(1)).collect()
     }
 
     pub(super) fn stats(&self) -> impl Iterator<Item = (&str, bool, PortStats)> {
@@ -433,7 +444,10 @@ fn addresses(frame: &[u8]) -> Option<(Mac, Mac)> {
     (rest.len() >= 2).then_some((Mac(*destination), Mac(*source)))
 }
 
-/// RFC 791: the destination is the fifth word of the header.
-fn ip_destination(frame: &[u8]) -> Option<Ipv4Addr> {
-    Some((*frame.get(12..)?.strip_prefix(&IPV4)?.get(16..)?.first_chunk::<4>()?).into())
+fn ip_destination(frame: &[u8]) -> Option<IpAddr> {
+    match frame.get(12..)?.split_first_chunk()? {
+        (&IPV4, header) => Some((*header.get(16..)?.first_chunk::<4>()?).into()),
+        (&IPV6, header) => Some((*header.get(24..)?.first_chunk::<16>()?).into()),
+        _ => None,
+    }
 }

@@ -13,7 +13,7 @@ mod wire;
 
 use std::cell::RefCell;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::rc::Rc;
@@ -135,7 +135,7 @@ impl Switch {
     }
 
     /// The machine that has an address now.
-    pub fn machine_at(&self, address: Ipv4Addr) -> Option<String> {
+    pub fn machine_at(&self, address: IpAddr) -> Option<String> {
         self.fabric.borrow().machine_at(address).map(str::to_owned)
     }
 

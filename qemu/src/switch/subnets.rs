@@ -1,6 +1,6 @@
 //! The subnets of a lab. The gateway has an address in each, and is the router between some.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use crate::Network;
 
@@ -22,7 +22,10 @@ impl Subnets {
     pub(super) fn new(first: Network) -> Self {
         let others = first.others.iter();
         let others = others.map(|other| {
-            (Network { gateway: other.gateway, prefix: other.prefix, ..first.clone() }, other.routed)
+            (
+                Network { gateway: other.gateway, prefix: other.prefix, ipv6: other.ipv6, ..first.clone() },
+                other.routed,
+            )
         });
         Self { others: others.collect(), first }
     }
@@ -35,12 +38,12 @@ impl Subnets {
         self.all().nth(id.0).unwrap_or(&self.first)
     }
 
-    pub(super) fn containing(&self, address: Ipv4Addr) -> Option<SubnetId> {
+    pub(super) fn containing(&self, address: IpAddr) -> Option<SubnetId> {
         self.all().position(|network| network.contains(address)).map(SubnetId)
     }
 
     /// The subnet of `address`, if packets from `from` get there.
-    pub(super) fn route(&self, from: SubnetId, address: Ipv4Addr) -> Option<SubnetId> {
+    pub(super) fn route(&self, from: SubnetId, address: IpAddr) -> Option<SubnetId> {
         let is_routed = |id: SubnetId| {
             id.0.checked_sub(1).and_then(|n| self.others.get(n)).is_none_or(|(_, routed)| *routed)
         };

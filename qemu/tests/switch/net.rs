@@ -50,11 +50,12 @@ impl Net {
         let hosts = (1..=ports.len() as u8).map(|number| Host {
             name: format!("m{number}"),
             mac: mac(number),
-            address: address(number),
+            address: address(number).into(),
         });
         let network = Network {
             others: Vec::new(),
-            gateway: Ipv4Addr::new(10, 77, 0, 1),
+            gateway: Ipv4Addr::new(10, 77, 0, 1).into(),
+            ipv6: None,
             prefix: 24,
             hosts: hosts.collect(),
             names: std::collections::BTreeMap::new(),
@@ -156,7 +157,7 @@ fn serve(
                     &format!("m{number}"),
                     &root.join(format!("p{number}")),
                     *framing,
-                    &lab::CableSpec::plain(mac(number as u8), address(number as u8)),
+                    &lab::CableSpec::plain(mac(number as u8), address(number as u8).into()),
                 )
                 .unwrap();
         }
@@ -164,7 +165,7 @@ fn serve(
         while let Some(call) = inbox.recv().await {
             match call {
                 Call::Forward(target, reply) => {
-                    let _ = reply.send(gateway.forward(target).await.unwrap());
+                    let _ = reply.send(gateway.forward(target.into()).await.unwrap());
                 }
                 Call::Publish(port, address) => {
                     gateway.publish(&HostService { port, protocol: Protocol::Tcp, address });

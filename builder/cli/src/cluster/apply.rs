@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::{ClusterArgs, change};
 use crate::Context;
+use crate::node::confirm::confirm;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -22,6 +23,9 @@ pub struct Args {
     /// Undo changes that another copy of the directory has made. Default: refuse if the directory is behind the cluster
     #[arg(long, conflicts_with = "dry_run")]
     overwrite: bool,
+    /// Do not ask before a change that cannot be undone: IPv6 for pods, or larger subnets
+    #[arg(long)]
+    yes: bool,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
@@ -39,8 +43,13 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         if args.dry_run || !context.json {
             print(&cluster.review(&configs)?, context);
         }
+        match cluster.lasting_change() {
+            Some(warning) if args.dry_run || args.yes => context.progress.note(warning),
+            Some(warning) => confirm(warning, false)?,
+            None => {}
+        }
         if !args.dry_run {
-            cluster.apply(configs).await?;
+            cluster.apply_edited(configs).await?;
             cluster.check_objects().await?;
         }
         Ok(())

@@ -25,7 +25,7 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
             let examples = list().map(|(name, summary)| json!({ "name": name, "summary": summary }));
             println!("{}", examples.collect::<Value>());
         }
-        (None, false) => list().for_each(|(name, summary)| println!("{name:<9}{summary}")),
+        (None, false) => list().for_each(|(name, summary)| println!("{name:<12}{summary}")),
         (Some(name), true) => println!("{}", json!({ "files": write(name, &args.output)? })),
         (Some(name), false) => {
             write(name, &args.output)?.iter().for_each(|path| println!("{}", path.display()));

@@ -1,11 +1,12 @@
 //! `slipway cluster move`
 
-use std::net::{SocketAddr, SocketAddrV4, ToSocketAddrs as _};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use anyhow::Result;
 use fleet::changes::{Move, MoveOptions, Signer};
 use fleet::cluster::directory;
 use fleet::cluster::node_api::Inventory;
+use machine_config::host::bare_host;
 use serde_json::json;
 
 use super::{ClusterArgs, change};
@@ -37,7 +38,7 @@ pub struct Args {
 fn place(text: &str) -> Result<(String, SocketAddr), &'static str> {
     let wrong = "expected MACHINE=ADDRESS, such as w1=10.0.0.7";
     let (name, address) = text.split_once('=').ok_or(wrong)?;
-    let found = (address, node_api::PORT).to_socket_addrs().ok().and_then(|mut all| all.next());
+    let found = (bare_host(address), node_api::PORT).to_socket_addrs().ok().and_then(|mut all| all.next());
     Ok((name.to_owned(), found.ok_or(wrong)?))
 }
 
@@ -46,9 +47,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         MoveOptions { at: args.at.iter().cloned().collect(), reboots: args.reboot, is_forced: args.force };
     let planned =
         Inventory::of(&directory::read_plan(&args.cluster.directory, &context.catalog()?)?).machines;
-    let named =
-        options.at.values().filter_map(|at| if let SocketAddr::V4(at) = at { Some(*at) } else { None });
-    let planned = planned.iter().map(|machine| SocketAddrV4::new(machine.address, node_api::PORT));
+    let named = options.at.values().copied();
+    let planned = planned.iter().map(|machine| SocketAddr::new(machine.address, node_api::PORT));
     running::forward(&args.cluster.directory, planned.chain(named))?;
     change(&args.cluster, Signer::OwnKey, context, async |cluster| {
         let plan = cluster.plan_move(&options).await?;

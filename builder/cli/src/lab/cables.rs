@@ -1,28 +1,58 @@
 //! Gives a lab the subnets, NICs and cables that a cluster's description expects.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use anyhow::{Context as _, Result, bail};
 use fleet::cluster::Plan;
 use fleet::cluster::description::PlannedMachine;
 use ipnet::IpNet;
 use lab::{CableSpec, Mac, NicModel, Subnet};
+use machine_config::families::{Dual, nth_address};
 use machine_config::link::{Bond, DEFAULT_MTU, Link, NicSelector, nic_owners};
 
 /// The subnets besides the first one.
 pub(super) fn subnets(plan: &Plan) -> Vec<Subnet> {
-    let racks = plan.network.machine_subnets().skip(1).filter_map(|rack| {
-        Some(Subnet { gateway: rack.gateway?, prefix: rack.subnet.prefix_len(), routed: true })
-    });
-    let extra = plan.network.extra.iter().filter_map(|extra| {
-        let router = extra.routes.iter().find_map(|route| route.via);
-        let is_free = |host: &IpAddr| {
-            plan.machines.iter().all(|machine| machine.addresses.get(&extra.name) != Some(host))
-        };
-        let IpAddr::V4(gateway) = router.or_else(|| extra.subnet.hosts().find(is_free))? else { return None };
-        Some(Subnet { gateway, prefix: extra.subnet.prefix_len(), routed: router.is_some() })
+    let subnet = |both: Dual<IpNet>, routed| Subnet {
+        gateway: both.first.addr(),
+        prefix: both.first.prefix_len(),
+        ipv6: both.second,
+        routed,
+    };
+    let racks = plan
+        .network
+        .subnets
+        .iter()
+        .map(|rack| subnet(gateways(plan, rack.machines, rack.gateway.iter()), true));
+    let extra = plan.network.extra.iter().map(|extra| {
+        let mut routers = extra.routes.iter().filter_map(|route| route.via);
+        subnet(gateways(plan, extra.subnet, routers.clone()), routers.next().is_some())
     });
     racks.chain(extra).collect()
+}
+
+/// The addresses of the lab's gateway: those of the description's routers, or else the first free ones.
+pub(super) fn gateways(
+    plan: &Plan,
+    subnets: Dual<IpNet>,
+    routers: impl Iterator<Item = IpAddr> + Clone,
+) -> Dual<IpNet> {
+    let is_free = |host: &IpAddr| {
+        plan.machines
+            .iter()
+            .flat_map(|it| it.addresses.values().chain([&it.address]))
+            .all(|used| !used.includes(*host))
+    };
+    subnets.map(|subnet| {
+        let named = routers.clone().find(|router| subnet.contains(router));
+        let address = named.or_else(|| (1..u32::MAX).map(|n| nth_address(subnet, n)).find(is_free));
+        address.and_then(|address| IpNet::new(address, subnet.prefix_len()).ok()).unwrap_or(subnet)
+    })
+}
+
+/// The MAC address of a cable of the machine at `index`, unless the description has one.
+pub(super) fn default_mac(index: usize, cable: u8) -> Mac {
+    let [.., high, low] = (index + 1).to_be_bytes();
+    Mac([0x52, 0x54, cable, 0x4d, high, low])
 }
 
 /// The cables of the machine at `index` of the description. `model` is None under User-mode Linux.
@@ -33,14 +63,11 @@ pub(super) fn of(
     model: Option<NicModel>,
 ) -> Result<Vec<CableSpec>> {
     let network = plan.network.of(machine);
-    let extra = network.extra.iter().filter_map(|extra| match extra.address {
-        IpNet::V4(address) => Some((&extra.link, address.addr())),
-        IpNet::V6(_) => None,
-    });
-    let all: Vec<(&Link, Ipv4Addr)> = [(&network.link, network.address)].into_iter().chain(extra).collect();
+    let extra = network.extra.iter().map(|extra| (&extra.link, extra.address.first.addr()));
+    let all: Vec<(&Link, IpAddr)> =
+        [(&network.link, network.address.first)].into_iter().chain(extra).collect();
     let owners = nic_owners(&all.iter().map(|(link, _)| *link).collect::<Vec<_>>());
     let number = u16::try_from(index + 1).context("numbering the machines")?;
-    let [high, low] = number.to_be_bytes();
     let mut cables: Vec<CableSpec> = Vec::new();
     for (owner, (link, _)) in all.iter().enumerate().filter(|(n, _)| owners.contains(n)) {
         let sharing =
@@ -49,7 +76,7 @@ pub(super) fn of(
         let own = machine.mac.filter(|_| owner == 0).map(|mac| Mac(mac.0));
         let nics = nics(link, own, model).with_context(|| format!("making the NICs of {}", machine.name))?;
         cables.extend((first..=u8::MAX).zip(nics).map(|(n, (mac, slot))| CableSpec {
-            mac: mac.unwrap_or(Mac([0x52, 0x54, n, 0x4d, high, low])),
+            mac: mac.unwrap_or(default_mac(index, n)),
             slot,
             mtu: sharing.clone().filter_map(|(link, _)| link.mtu).max().filter(|mtu| *mtu > DEFAULT_MTU),
             vlans: sharing.clone().map(|(link, address)| (link.vlan, *address)).collect(),

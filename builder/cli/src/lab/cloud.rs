@@ -1,7 +1,7 @@
 //! The lab as the cloud of a description with a `platform`: machines get user data in place of config disks.
 
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use fleet::cluster::{Plan, directory};
 use fleet::node::Target;
 use lab::metadata::{self, Guest};
 use lab::{HostService, LabDir, LabSpec, MachineSpec, Protocol};
+use machine_config::host::url_host;
 use machine_config::platform::{Platform, STUB};
 
 use super::{config_disk, running, setup};
@@ -27,9 +28,9 @@ pub(super) fn platform(plan: &Plan) -> Option<Platform> {
 }
 
 /// All machines get the mock's address, because an image can name a platform that the description lacks.
-pub(super) fn kernel_arguments(plan: &Plan, gateway: Ipv4Addr, machine: &str) -> String {
+pub(super) fn kernel_arguments(plan: &Plan, gateway: IpAddr, machine: &str) -> String {
     let platform = platform(plan).map(|platform| platform.argument() + " ").unwrap_or_default();
-    format!("{platform}slipway.metadata=http://{gateway}:{PORT}/{machine}")
+    format!("{platform}slipway.metadata=http://{}:{PORT}/{machine}", url_host(gateway))
 }
 
 /// Gives a machine the config that is signed for `name`.
@@ -62,7 +63,7 @@ pub(super) fn start(dir: LabDir) -> Result<Option<HostService>> {
     let guest = move |name: &str| {
         let (number, machine) = (1..).zip(spec.with_spares()).find(|(_, machine)| machine.name == name)?;
         let has = |it: &lab::Subnet| {
-            ipnet::Ipv4Net::new(it.gateway, it.prefix).is_ok_and(|net| net.contains(&machine.address))
+            ipnet::IpNet::new(it.gateway, it.prefix).is_ok_and(|net| net.contains(&machine.address))
         };
         let zone =
             (1..26).zip(&spec.network.others).find(|(_, subnet)| has(subnet)).map_or(0, |(zone, _)| zone);

@@ -1,6 +1,6 @@
 //! `slipway lab forward`: a port of the host for an address in the lab's network.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 
 use anyhow::Result;
 use lab::LabName;
@@ -11,7 +11,7 @@ use super::{find_lab, labs};
 pub struct Args {
     /// Address and TCP port in the lab, such as 10.77.0.240:80
     #[arg(value_name = "ADDRESS:PORT")]
-    target: SocketAddrV4,
+    target: SocketAddr,
     /// Lab name. Default: the only running lab
     #[arg(long)]
     lab: Option<LabName>,

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, bail};
+use machine_config::host::split_port;
 use serde_json::{Value, json};
 
 use super::record::kubeconfig_path;
@@ -38,7 +39,7 @@ pub fn through(kubeconfig: &str, forward: SocketAddr) -> Result<String> {
 fn host_of(url: &str) -> Option<&str> {
     let rest = url.strip_prefix("https://")?;
     let authority = rest.split('/').next()?;
-    Some(authority.rsplit_once(':').map_or(authority, |(host, _)| host)).filter(|host| !host.is_empty())
+    Some(split_port(authority).0).filter(|host| !host.is_empty())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! would do: it approves a machine's code if the machine's console shows the same one.
 
 use std::io::{BufRead, BufReader, Lines, Write};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -38,7 +38,9 @@ pub(super) fn start(dir: &LabDir) -> Result<Vec<HostService>> {
         return Ok(Vec::new());
     }
     let record = UpRecord::read(dir)?;
-    let gateway = spec.network.gateway;
+    let IpAddr::V4(gateway) = spec.network.gateway else {
+        anyhow::bail!("booting over the network needs IPv4")
+    };
     let program = std::env::current_exe().context("finding this program")?;
     let mut server = Command::new(program)
         .args(["serve", "--json", "--behind-gateway", "--address", &gateway.to_string()])

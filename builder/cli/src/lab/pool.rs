@@ -1,7 +1,7 @@
 //! `slipway lab pool`: boots and removes the machines of a pool. The lab calls them `POOL-1`, `POOL-2` and so on.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -10,8 +10,9 @@ use anyhow::{Result, bail, ensure};
 use fleet::cluster::Plan;
 use fleet::cluster::description::PlannedMachine;
 use fleet::node::{ApiRequest, CONNECT_TIMEOUT, Site, Target, fan_out};
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use lab::{DriverSpec, LabDir, MachineOrder, MachineSpec};
+use machine_config::families::{Ip as _, slaac_address};
 use node_api::Verb;
 use node_api::reply::Accepted;
 use node_api::request::EndRequest;
@@ -19,7 +20,7 @@ use progress::{Amount, Outcome};
 use serde_json::json;
 
 use super::record::UpRecord;
-use super::{MachineName, cloud, find_lab, labs, machine, running, status};
+use super::{MachineName, cables, cloud, find_lab, labs, machine, running, status};
 use crate::Context;
 
 /// Each has a port of the switch, also while it is not in use.
@@ -42,17 +43,22 @@ pub struct Args {
 }
 
 /// The machines that a lab can add. Each pool has one more than its `max`, to try what happens then.
-pub(super) fn spares(plan: &Plan, reserved: &[Ipv4Addr]) -> Result<Vec<PlannedMachine>> {
-    let mut taken: BTreeSet<Ipv4Addr> = plan.machines.iter().map(|machine| machine.address).collect();
+pub(super) fn spares(plan: &Plan, reserved: &[IpAddr]) -> Result<Vec<PlannedMachine>> {
+    let mut taken: BTreeSet<IpAddr> = plan.machines.iter().map(|machine| machine.address.first).collect();
     taken.extend(
         plan.network.machine_subnets().filter_map(|subnet| subnet.gateway).chain(reserved.iter().copied()),
     );
     let mut spares = Vec::new();
     for pool in &plan.pools {
-        let free = |subnet: &Ipv4Net| subnet.hosts().find(|address| taken.insert(*address));
-        let addresses = pool.subnets.iter().cycle().take(MACHINES_MAX.min(pool.max + 1)).filter_map(free);
+        let first = plan.machines.len() + spares.len();
+        let free = |(subnet, index): (&IpNet, usize)| match subnet {
+            IpNet::V4(_) => subnet.hosts().find(|address| taken.insert(*address)),
+            IpNet::V6(subnet) => Some(slaac_address(subnet.addr(), cables::default_mac(index, 0).0).into()),
+        };
+        let subnets = pool.subnets.iter().filter(|it| it.family() == plan.network.machines.first.family());
+        let addresses = subnets.cycle().take(MACHINES_MAX.min(pool.max + 1)).zip(first..).filter_map(free);
         for (number, address) in (1..).zip(addresses) {
-            spares.push(pool.machine(format!("{}-{number}", pool.name).parse()?, address));
+            spares.push(pool.machine(format!("{}-{number}", pool.name).parse()?, address.into()));
         }
     }
     Ok(spares)
@@ -84,7 +90,7 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
     for machine in &new {
         cloud::offer_config(&dir, &spec, machine, &cluster, pool)?;
         client.replace_disks(&machine.name)?;
-        client.forward(SocketAddrV4::new(machine.address, node_api::PORT))?;
+        client.forward(SocketAddr::new(machine.address, node_api::PORT))?;
         spec.machines.push((*machine).clone());
         dir.write_spec(&spec)?;
         client.order(&machine.name, MachineOrder::Start, None)?;

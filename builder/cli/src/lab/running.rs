@@ -1,7 +1,7 @@
 //! The labs of this user, with their clusters and the forwarded ports of their APIs.
 
 use std::fs;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
@@ -98,7 +98,7 @@ pub(super) fn own_site(lab: &LabName) -> Result<Site> {
 }
 
 /// Lets commands reach more addresses in the running lab of a cluster, if there is one.
-pub fn forward(cluster: &Path, mut targets: impl Iterator<Item = SocketAddrV4>) -> Result<()> {
+pub fn forward(cluster: &Path, mut targets: impl Iterator<Item = SocketAddr>) -> Result<()> {
     let all = list(None)?;
     let Some(lab) = with_cluster(&all, cluster).filter(|lab| lab.ports.is_some()) else { return Ok(()) };
     let mut client = labs()?.open(&lab.name)?;

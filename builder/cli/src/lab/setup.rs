@@ -1,14 +1,17 @@
 //! Makes the description of a lab from a cluster's description and images.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use fleet::cluster::Plan;
 use fleet::cluster::description::PlannedMachine;
+use ipnet::{IpNet, Ipv6Net};
 use lab::{BalancerSpec, DriverSpec, ForwardSpec, LabName, LabSpec, MachineSpec, Network};
 use lab_registry::server as registry;
+use machine_config::families::Dual;
+use machine_config::host::url_host;
 use machine_config::link::Traffic;
 use machine_config::{Arch, Part, RoleName, time_server};
 
@@ -20,6 +23,8 @@ use super::{cables, cloud, cpus, pool};
 pub const CONFIG_DISK: &str = "config.img";
 /// The last line of PID 1 or the initramfs before a restart ends with this.
 const RESTART_LINE: &str = ": rebooting";
+/// For a description without IPv6, so that its cluster can become dual stack.
+const IPV6_GATEWAY: IpNet = IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfd00, 0x77, 0, 0, 0, 0, 0, 1), 64));
 /// The name of the forward to the Kubernetes API.
 pub const API: &str = "api";
 /// Names of forwards to node APIs start with this, followed by the machine's name.
@@ -73,14 +78,17 @@ pub fn describe(
         (cpus::available().len() / chosen.len().saturating_sub(options.under_uml.len()).max(1)).max(1);
     let cloud = cloud::platform(plan).map(|platform| platform.to_string());
     let balancer = balancer(plan);
-    let api = balancer.as_ref().map(|it| SocketAddrV4::new(gateway(plan), it.port)).or_else(|| api(plan));
+    let api = balancer
+        .as_ref()
+        .map(|it| SocketAddr::new(gateways(plan).first.addr(), it.port))
+        .or_else(|| api(plan));
     let network = network(plan, api);
-    let reserved: Vec<Ipv4Addr> = api.map(|api| *api.ip()).into_iter().chain([network.gateway]).collect();
+    let reserved: Vec<IpAddr> = api.map(|api| api.ip()).into_iter().chain([network.gateway]).collect();
     let spares = if options.only.is_empty() { pool::spares(plan, &reserved)? } else { Vec::new() };
     let all: Vec<_> = chosen.iter().copied().chain((plan.machines.len()..).zip(&spares)).collect();
     let parts: Vec<_> = all.iter().map(|(_, machine)| &machine.parts).collect();
     let cpus = cpus::spread(&parts, &cpus::available());
-    let mirror = format!("http://{}:{}", network.gateway, registry::PORT);
+    let mirror = format!("http://{}:{}", url_host(network.gateway), registry::PORT);
     let mut machines = Vec::new();
     for ((index, machine), cpu) in all.iter().zip(cpus) {
         let emulator = options.emulator.clone().filter(|_| machine.arch == Arch::Arm64);
@@ -118,7 +126,7 @@ pub fn describe(
             bmc: hardware.bmc,
             tpm: hardware.tpm,
             emulator,
-            address: machine.address,
+            address: machine.address.first,
             // QEMU has several threads, which the host's scheduler places better.
             cpu: cpu.filter(|_| !is_qemu),
             vcpus,
@@ -128,7 +136,7 @@ pub fn describe(
         .iter()
         .map(|(_, machine)| ForwardSpec {
             name: format!("{NODE_API}{}", machine.name),
-            target: SocketAddrV4::new(
+            target: SocketAddr::new(
                 plan.network.member(machine).address_for(Traffic::NodeApi),
                 node_api::PORT,
             ),
@@ -171,34 +179,37 @@ fn memory(part: Part) -> u32 {
 
 /// The address of the Kubernetes API. If the endpoint is a name: the VIP, or else the first load balancer,
 /// or else the first control plane.
-fn api(plan: &Plan) -> Option<SocketAddrV4> {
+fn api(plan: &Plan) -> Option<SocketAddr> {
     let machine = || plan.with_part(Part::Lb).chain(plan.with_part(Part::ControlPlane)).next();
-    let address = plan.endpoint.virtual_address.or_else(|| plan.endpoint.host.parse().ok());
-    let address = address.or_else(|| Some(machine()?.address))?;
-    Some(SocketAddrV4::new(address, plan.endpoint.port))
+    let address =
+        plan.endpoint.virtual_address.map(|it| it.first).or_else(|| plan.endpoint.host.parse().ok());
+    let address = address.or_else(|| Some(machine()?.address.first))?;
+    Some(SocketAddr::new(address, plan.endpoint.port))
 }
 
 /// In a cloud, the name of the endpoint is that of the cloud's load balancer.
 fn balancer(plan: &Plan) -> Option<BalancerSpec> {
     let has_own = plan.endpoint.virtual_address.is_some() || plan.with_part(Part::Lb).next().is_some();
-    cloud::platform(plan).filter(|_| !has_own && plan.endpoint.host.parse::<Ipv4Addr>().is_err())?;
-    let targets = plan.with_part(Part::ControlPlane).map(|machine| SocketAddrV4::new(machine.address, 6443));
+    cloud::platform(plan).filter(|_| !has_own && plan.endpoint.host.parse::<IpAddr>().is_err())?;
+    let targets =
+        plan.with_part(Part::ControlPlane).map(|machine| SocketAddr::new(machine.address.first, 6443));
     Some(BalancerSpec { port: plan.endpoint.port, targets: targets.collect() })
 }
 
-fn gateway(plan: &Plan) -> Ipv4Addr {
-    plan.network.gateway.unwrap_or(Ipv4Addr::from_bits(plan.network.machines.network().to_bits() | 1))
+fn gateways(plan: &Plan) -> Dual<IpNet> {
+    cables::gateways(plan, plan.network.machines, plan.network.gateway.into_iter().flat_map(Dual::iter))
 }
 
-fn network(plan: &Plan, api: Option<SocketAddrV4>) -> Network {
-    let by_name = plan.endpoint.host.parse::<Ipv4Addr>().is_err();
-    let names = api.filter(|_| by_name).map(|api| (plan.endpoint.host.clone(), *api.ip()));
-    let gateway = gateway(plan);
+fn network(plan: &Plan, api: Option<SocketAddr>) -> Network {
+    let by_name = plan.endpoint.host.parse::<IpAddr>().is_err();
+    let names = api.filter(|_| by_name).map(|api| (plan.endpoint.host.clone(), api.ip()));
+    let gateway = gateways(plan).first.addr();
     // The names of time servers lead to the lab's.
     let time = plan.network.time_server_names().into_iter().chain([time_server::DEFAULT.to_owned()]);
     Network {
         gateway,
-        prefix: plan.network.machines.prefix_len(),
+        prefix: plan.network.machines.first.prefix_len(),
+        ipv6: gateways(plan).second.or(gateway.is_ipv4().then_some(IPV6_GATEWAY)),
         hosts: Vec::new(),
         names: names.into_iter().chain(time.map(|name| (name, gateway))).collect(),
         others: cables::subnets(plan),
@@ -207,6 +218,8 @@ fn network(plan: &Plan, api: Option<SocketAddrV4>) -> Network {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use lab::Boot;
 
     use super::*;
@@ -252,7 +265,7 @@ mod tests {
         assert!(worker.disks[0].read_only && !worker.disks[1].read_only && worker.disks[2].read_only);
         let Boot::Kernel { cmdline, .. } = &worker.boot else { panic!("{:?}", worker.boot) };
         assert!(cmdline.ends_with(" slipway.registry-mirror=http://10.77.0.1:5000"));
-        assert_eq!((worker.memory_mib, worker.address), (1536, Ipv4Addr::new(10, 77, 0, 13)));
+        assert_eq!((worker.memory_mib, worker.address), (1536, IpAddr::V4(Ipv4Addr::new(10, 77, 0, 13))));
         let memory = [("w1".to_owned(), 4096)].into();
         let spec = describe(&demo(), LabOptions { memory, ..options(&[]) }, artifacts).unwrap();
         assert!(spec.machines.iter().any(|machine| machine.name == "w1" && machine.memory_mib == 4096));
@@ -293,7 +306,7 @@ mod tests {
             1,
         );
         let spec = describe(&plan_of(&text), options(&[]), artifacts).unwrap();
-        assert_eq!(spec.network.names["api.demo.internal"], Ipv4Addr::new(10, 77, 0, 10));
+        assert_eq!(spec.network.names["api.demo.internal"], IpAddr::V4(Ipv4Addr::new(10, 77, 0, 10)));
     }
 
     #[test]
@@ -304,6 +317,6 @@ mod tests {
         assert_eq!(spec.forwards[0].target, "10.77.0.100:6443".parse().unwrap());
         let named = text.replacen("endpoint = { ", "endpoint = { host = \"api.ha.internal\", ", 1);
         let spec = describe(&plan_of(&named), options(&[]), artifacts).unwrap();
-        assert_eq!(spec.network.names["api.ha.internal"], Ipv4Addr::new(10, 77, 0, 100));
+        assert_eq!(spec.network.names["api.ha.internal"], IpAddr::V4(Ipv4Addr::new(10, 77, 0, 100)));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{IsTerminal as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 
@@ -123,8 +123,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
 }
 
 /// The machine, and the address of the pod on it.
-fn locate(args: &Args) -> Result<(Target, Machine, Option<Ipv4Addr>)> {
-    let Some(pod) = args.pod.as_deref().filter(|pod| pod.parse::<Ipv4Addr>().is_err()) else {
+fn locate(args: &Args) -> Result<(Target, Machine, Option<IpAddr>)> {
+    let Some(pod) = args.pod.as_deref().filter(|pod| pod.parse::<IpAddr>().is_err()) else {
         let (target, machine) = args.target.load_one()?;
         return Ok((target, machine, args.pod.as_deref().and_then(|address| address.parse().ok())));
     };

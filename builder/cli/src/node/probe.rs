@@ -4,6 +4,7 @@ use std::cell::Cell as Flag;
 
 use anyhow::{Result, bail, ensure};
 use fleet::node::ApiRequest;
+use machine_config::host::{split_port, url_host};
 use node_api::Verb;
 use node_api::inspect::{Check, ProbeRequest, Probes};
 use serde_json::json;
@@ -68,15 +69,14 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
 fn check(kind: Kind, text: &str) -> Result<Check> {
     // People paste URLs.
     let text = text.split_once("://").map_or(text, |(_, rest)| rest).split('/').next().unwrap_or_default();
-    let (host, port) = match text.split_once(':') {
-        Some((host, port)) => {
-            (host.to_owned(), Some(port.parse::<u16>().map_err(|_| anyhow::anyhow!("{port:?} is no port"))?))
-        }
-        None => (text.to_owned(), None),
-    };
+    let (host, port) = split_port(text);
+    let port = port
+        .map(|port| port.parse::<u16>().map_err(|_| anyhow::anyhow!("{port:?} is no port")))
+        .transpose()?;
+    let host = host.to_owned();
     Ok(match (kind, port) {
         (Kind::Tcp, Some(port)) => Check::Tcp { host, port },
-        (Kind::Tcp, None) => bail!("name the port, too: {host}:PORT"),
+        (Kind::Tcp, None) => bail!("name the port, too: {}:PORT", url_host(host)),
         (Kind::Tls, port) => Check::Tls { host, port: port.unwrap_or(443) },
         (Kind::Ping, _) => Check::Ping { host },
         (Kind::Route, _) => Check::Route { host },

@@ -6,13 +6,14 @@ mod screen;
 mod state;
 
 use std::io::{BufRead, IsTerminal, stdin, stdout};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use ::serve::dhcp::Subnet;
 use ::serve::{Drivers, Event, Machine, Machines, Ports, ServeError, Server, Settings};
 use anyhow::{Context as _, Result, anyhow};
 use fleet::cluster::{Plan, directory};
+use ipnet::IpNet;
 use machine_config::Arch;
 use state::{Command, State};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -87,14 +88,30 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
     })
 }
 
+fn ipv4(address: IpAddr) -> Option<Ipv4Addr> {
+    if let IpAddr::V4(address) = address { Some(address) } else { None }
+}
+
 fn settings(args: &Args, plan: &Plan) -> Result<Settings> {
+    let subnets = plan.network.machine_subnets().filter_map(|found| {
+        let IpNet::V4(network) = found.subnet else { return None };
+        Some(Subnet {
+            network,
+            gateway: found.gateway.and_then(ipv4),
+            resolvers: plan.network.resolvers.iter().copied().filter_map(ipv4).collect(),
+            time_servers: plan.network.time_server_addresses().into_iter().filter_map(ipv4).collect(),
+        })
+    });
+    let subnets: Vec<Subnet> = subnets.collect();
+    let first =
+        subnets.first().context("booting over the network needs IPv4: use an ISO and a config disk")?;
     let (address, interface) = match args.behind_gateway {
         true => (args.address.context("--behind-gateway needs --address")?, None),
         false => {
             let own = interface::list()?;
-            let mut subnets = plan.network.machine_subnets().map(|found| found.subnet);
+            let mut subnets = subnets.iter().map(|found| found.network);
             let network = subnets.find(|subnet| own.iter().any(|(address, _)| subnet.contains(address)));
-            interface::choose(&own, args.address, network.unwrap_or(plan.network.machines))?
+            interface::choose(&own, args.address, network.unwrap_or(first.network))?
         }
     };
     let given = |name: &str| args.mac.iter().find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
@@ -107,7 +124,9 @@ fn settings(args: &Args, plan: &Plan) -> Result<Settings> {
         link: plan.network.of(machine).link,
         name: machine.name.to_string(),
         role: machine.arch.qualify(&machine.role),
-        address: if Some(machine) == template.as_ref() { Ipv4Addr::UNSPECIFIED } else { machine.address },
+        address: ipv4(machine.address.first)
+            .filter(|_| Some(machine) != template.as_ref())
+            .unwrap_or(Ipv4Addr::UNSPECIFIED),
         mac: machine.mac.or_else(|| given(machine.name.as_str())?.parse().ok()),
         uuid: machine.uuid,
         serial: machine.serial_number.clone(),
@@ -121,17 +140,7 @@ fn settings(args: &Args, plan: &Plan) -> Result<Settings> {
         interface,
         address,
         http_port: args.http_port,
-        subnets: plan
-            .network
-            .machine_subnets()
-            .filter(|_| args.dhcp)
-            .map(|found| Subnet {
-                network: found.subnet,
-                gateway: found.gateway,
-                resolvers: plan.network.resolvers.clone(),
-                time_servers: plan.network.time_server_addresses(),
-            })
-            .collect(),
+        subnets: if args.dhcp { subnets } else { Vec::new() },
         drivers: if args.ipxe_drivers { Drivers::OfIpxe } else { Drivers::OfFirmware },
         machines: Machines(machines.collect()),
         images: image_directory(args.images.as_deref()),
@@ -264,7 +273,7 @@ mod tests {
             link: plan.network.of(machine).link,
             name: machine.name.to_string(),
             role: machine.role.to_string(),
-            address: machine.address,
+            address: ipv4(machine.address.first).unwrap(),
             mac: machine.mac,
             uuid: None,
             serial: None,

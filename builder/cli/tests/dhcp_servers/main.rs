@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests")]
 
 mod firmware;
+mod ipv6;
 #[allow(dead_code, reason = "these tools run in namespaces")]
 #[path = "../reference_tools/mod.rs"]
 mod reference_tools;
@@ -50,6 +51,8 @@ fn main() -> ExitCode {
         ]
     });
     let others = [
+        trial("a_member_gets_its_address_and_router_by_slaac", ipv6::slaac),
+        trial("a_member_gets_and_renews_its_address_by_dhcpv6", ipv6::dhcpv6),
         trial("a_static_address_goes_to_the_nic_with_a_cable", a_static_address_goes_to_the_nic_with_a_cable),
         trial("a_refused_route_does_not_block_the_others", a_refused_route_does_not_block_the_others),
         trial("the_program_on_the_port_is_named", the_program_on_the_port_is_named),
@@ -237,7 +240,11 @@ fn plain_dnsmasq(site: &mut Site, options: &[&str]) -> Running {
 
 /// Starts the agent and waits until the network is up.
 fn network_agent(site: &mut Site, addressing: &str) -> Running {
-    fs::write(site.path().join("config.toml"), config(addressing)).unwrap();
+    agent_with(site, &config(addressing))
+}
+
+fn agent_with(site: &mut Site, config: &str) -> Running {
+    fs::write(site.path().join("config.toml"), config).unwrap();
     let path = site.path().display().to_string();
     site.run(Host::Machine, &format!("cp {path}/config.toml /run/slipway/config/redacted.toml"));
     let agent = site.start(Host::Machine, "agent", &init(), &["agent", "network"]);

@@ -17,6 +17,7 @@ mod pools;
 mod review;
 mod rotate;
 mod signer;
+mod subnets;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -231,7 +232,7 @@ impl<'a> Cluster<'a> {
         let is_outdated = |config: &MachineConfig| {
             config.cluster.endpoint != self.plan.endpoint || config.api.ca != node_api_ca
         };
-        let moves = self.current.values().any(|config| config.cluster.endpoint != self.plan.endpoint);
+        let moves = self.current.values().any(|config| config.cluster.endpoint.moves_to(&self.plan.endpoint));
         let old_api = if moves { self.answering_api().await? } else { None };
         if self.current.values().any(is_outdated) {
             self.write_admin()?;

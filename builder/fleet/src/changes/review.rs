@@ -34,7 +34,7 @@ impl Review {
             let differences = match current.get(name) {
                 Some(old) => differences(old, new).context("comparing configs")?,
                 None if new.header.pool.is_some() => vec![format!("new pool of role {}", new.header.role)],
-                None => vec![format!("new {} at {}", new.header.role, new.network.address)],
+                None => vec![format!("new {} at {}", new.header.role, new.network.address.joined())],
             };
             for difference in differences {
                 changes.entry(difference).or_default().push(name.clone());

@@ -9,7 +9,11 @@ use toml::{Table, Value};
 use super::manifests;
 
 /// Sections of a config, and their names in the description.
-const NAMES: [(&str, &str); 14] = [
+const NAMES: [(&str, &str); 18] = [
+    ("cluster.pod-subnet", "network.pods"),
+    ("cluster.service-subnet", "network.services"),
+    ("cluster.more-services", "network.more-services"),
+    ("cluster.node-prefix", "network.node-prefix"),
     ("cluster.pools", "pool"),
     ("cluster.workers", "subnets of workers"),
     ("programs.config.audit-policy", "files.audit-policy"),

@@ -31,7 +31,7 @@ mod tests {
             let schema = match plan.name.as_str() {
                 "office" | "racks" => 3,
                 "cilium" => 2,
-                "shop" | "aws" => 5,
+                "shop" | "aws" | "dual-stack" | "ipv6" => 5,
                 _ => 1,
             };
             assert_eq!(config.schema, schema, "{path:?}");

@@ -1,8 +1,6 @@
 //! Makes the machine configs of a cluster. Each has only the secrets that the machine's parts need.
 
-use std::net::Ipv4Addr;
-
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
 use machine_config::machine::{
     BootstrapToken, Cluster, ControlPlaneConfig, EtcdConfig, Header, LbConfig, MachineConfig, Manifests,
@@ -52,10 +50,12 @@ pub fn configs(
         endpoint: plan.endpoint.clone(),
         pod_subnet: plan.network.pods,
         service_subnet: plan.network.services,
+        node_prefix: plan.network.node_prefix,
+        more_services: plan.network.more_services.clone(),
         domain: plan.network.domain.clone(),
         kubernetes: plan.kubernetes.clone(),
         machines: plan.machines.iter().map(|machine| plan.network.member(machine)).collect(),
-        workers: Ipv4Net::aggregate(&of_pools.chain(&plan.network.workers).copied().collect()),
+        workers: IpNet::aggregate(&of_pools.chain(&plan.network.workers).copied().collect()),
         pools: plan.pools.iter().map(PlannedPool::for_machines).collect(),
     };
     let recovery = plan
@@ -105,7 +105,9 @@ pub fn configs(
             },
         };
         if config.header.pool.is_some() {
-            config.network.address = Ipv4Addr::UNSPECIFIED;
+            config.network.address = config.network.address.unspecified();
+            // Members may be in several subnets.
+            config.network.ipv6.iter_mut().for_each(|settings| settings.gateway = None);
             (config.api.certificate, config.api.key) = (None, None);
         }
         Ok(MachineConfig { schema: schema::oldest(&toml::Table::try_from(&config)?), ..config })

@@ -23,6 +23,7 @@ pub mod node_api;
 pub mod passwords;
 pub mod private_file;
 pub mod secrets;
+mod subnets;
 pub mod text;
 pub mod update;
 

@@ -1,7 +1,7 @@
 //! Certificates of the node API, and the files that its clients need.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -59,7 +59,7 @@ impl NodeApi {
             common_name: machine.name.to_string(),
             organization: None,
             dns_names: vec![machine.name.to_string()],
-            addresses: vec![IpAddr::V4(machine.address_for(Traffic::NodeApi))],
+            addresses: machine.addresses_for(Traffic::NodeApi).iter().collect(),
             usage: Usage::Server,
         };
         let IssuedCert { certificate, key } = self.for_servers.issue(&leaf, valid_for_days(days, now)?)?;
@@ -110,7 +110,7 @@ pub struct Inventory {
 pub struct InventoryMachine {
     pub name: MachineName,
     pub role: RoleName,
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
 }
 
 impl Inventory {

@@ -10,7 +10,7 @@ use machine_config::{MachineConfig, MachineName, Part};
 
 use super::description::PlannedMachine;
 use super::issue::{self, IssueError};
-use super::{Plan, Secrets, manifests};
+use super::{Plan, Secrets, manifests, subnets};
 
 pub type Configs = BTreeMap<MachineName, MachineConfig>;
 
@@ -46,7 +46,7 @@ pub fn new_configs(
             let Some(old) = current.get(&config.header.machine) else { return true };
             // The certificate has the address.
             if old.api.ca == config.api.ca
-                && old.address_for(Traffic::NodeApi) == config.address_for(Traffic::NodeApi)
+                && old.addresses_for(Traffic::NodeApi) == config.addresses_for(Traffic::NodeApi)
             {
                 config.api = old.api.clone();
             }
@@ -56,7 +56,7 @@ pub fn new_configs(
     Ok(configs)
 }
 
-fn latest(configs: &Configs) -> Option<&MachineConfig> {
+pub(crate) fn latest(configs: &Configs) -> Option<&MachineConfig> {
     configs.values().max_by_key(|config| config.header.serial)
 }
 
@@ -69,10 +69,12 @@ fn is_same(old: &MachineConfig, new: &MachineConfig) -> bool {
 /// The machines that operators or other machines would find at another address.
 pub fn moved<'a>(plan: &'a Plan, current: &Configs) -> Vec<&'a MachineName> {
     let has_moved = |machine: &&PlannedMachine| {
-        let new = (machine.address, plan.network.member(machine).address_for(Traffic::NodeApi));
-        current
-            .get(&machine.name)
-            .is_some_and(|old| (old.network.address, old.address_for(Traffic::NodeApi)) != new)
+        let new = (machine.address.first, plan.network.member(machine).address_for(Traffic::NodeApi));
+        current.get(&machine.name).is_some_and(|old| {
+            let second = old.network.address.second.zip(machine.address.second);
+            (old.network.address.first, old.address_for(Traffic::NodeApi)) != new
+                || second.is_some_and(|(old, new)| old != new)
+        })
     };
     plan.machines.iter().filter(has_moved).map(|machine| &machine.name).collect()
 }
@@ -100,7 +102,7 @@ pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
         }
         let member = plan.network.member(machine);
         let (from, to) = (old.address_for(Traffic::Etcd), member.address_for(Traffic::Etcd));
-        let is_first_address = (from, to) == (old.network.address, machine.address);
+        let is_first_address = (from, to) == (old.network.address.first, machine.address.first);
         if machine.parts.contains(&Part::Etcd) && from != to && !is_first_address {
             found
                 .push(format!("{name} cannot change its address for {} from {from}: {again}", Traffic::Etcd));
@@ -108,10 +110,9 @@ pub fn objections(plan: &Plan, current: &Configs) -> Vec<String> {
     }
     let Some(old) = latest(current) else { return found };
     let network = &plan.network;
+    found.extend(subnets::objections(&old.cluster, network));
     for (what, is_changed) in [
         ("name", old.header.cluster != plan.name),
-        ("subnet of pods", old.cluster.pod_subnet.trunc() != network.pods),
-        ("subnet of Services", old.cluster.service_subnet.trunc() != network.services),
         ("DNS domain", old.cluster.domain != network.domain),
         ("network plugin", old.cluster.kubernetes.network_plugin != plan.kubernetes.network_plugin),
     ] {

@@ -90,7 +90,7 @@ pub fn api(reply: impl FnMut(&Request) -> Reply + Send + 'static) -> Kubernetes 
         organization: None,
         dns_names: Vec::new(),
         // The load balancer's, which is in the kubeconfig.
-        addresses: vec![plan.machines[0].address.into()],
+        addresses: vec![plan.machines[0].address.first],
         usage: Usage::Server,
     };
     let ca = &secrets.kubernetes_ca;

@@ -17,6 +17,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, RETRY_AFTER};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
+use machine_config::host::bare_host;
 use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
@@ -110,7 +111,7 @@ impl Kubernetes {
         let tls = target::client_config(&access.ca, &access.certificate, &access.key)?;
         Ok(Self {
             address: format!("{host}:{}", url.port_u16().unwrap_or(443)),
-            server: ServerName::try_from(host.to_owned()).context("checking the server's name")?,
+            server: ServerName::try_from(bare_host(host).to_owned()).context("checking the server's name")?,
             tls: TlsConnector::from(Arc::new(tls)),
             next: None,
         })

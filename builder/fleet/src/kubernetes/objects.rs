@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ipnet::IpNet;
 use jiff::Timestamp;
 use node_api::health::{self, Condition};
 use node_api::reply::Alarm;
@@ -60,6 +61,8 @@ objects! {
 
     pub struct NodeSpec {
         pub unschedulable: bool,
+        #[serde(rename = "podCIDRs")]
+        pub pod_cidrs: Vec<IpNet>,
         pub taints: Vec<Taint>,
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ipnet::IpNet;
+use machine_config::host::url_host;
 use machine_config::machine::Cluster;
 use node_api::inspect::{Check, Fault};
 
@@ -69,7 +71,7 @@ pub(super) fn problems(checks: &[Observation]) -> Vec<String> {
                 continue;
             }
             _ if it.result.fault.is_none() => continue,
-            (None, Check::Tcp { host, port }) => format!("the endpoint {host}:{port}: "),
+            (None, Check::Tcp { host, port }) => format!("the endpoint {}:{port}: ", url_host(host)),
             (None, Check::Dns { .. }) => "the name server ".to_owned(),
             (None, _) => String::new(),
         };
@@ -118,8 +120,8 @@ fn list(names: &BTreeSet<&str>) -> String {
 
 /// Machines that do not hear each other's VRRP all take the address.
 pub(super) fn virtual_address(cluster: &Cluster, networks: &Networks<'_>) -> Option<String> {
-    let address = cluster.endpoint.virtual_address?;
-    let text = format!("{address}/32");
+    let address = cluster.endpoint.virtual_address?.first;
+    let text = IpNet::from(address).to_string();
     let owners =
         networks.iter().filter(|(_, network)| network.links.iter().any(|it| it.addresses.contains(&text)));
     match owners.map(|(name, _)| *name).collect::<BTreeSet<_>>() {

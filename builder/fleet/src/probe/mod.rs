@@ -95,7 +95,7 @@ async fn whole_cluster(target: &Target, answering: impl Iterator<Item = &Machine
     let mut cluster = known.context("no machine answers: read their consoles")?;
     for member in target.pools.iter().flat_map(|pools| pools.members()) {
         let found = cluster.pool_of(&member.name).zip(member.name.parse().ok()).zip(member.address);
-        cluster.machines.extend(found.map(|((pool, name), address)| pool.member(name, address)));
+        cluster.machines.extend(found.map(|((pool, name), address)| pool.member(name, address.into())));
     }
     Ok(cluster)
 }

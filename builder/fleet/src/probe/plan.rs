@@ -1,7 +1,7 @@
 //! Which checks a machine runs. Pure.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use machine_config::Part;
 use machine_config::link::Traffic;
@@ -15,7 +15,7 @@ use serde::Serialize;
 const WORKERS_MAX: usize = 16;
 /// Nothing needs to listen there: a refusal shows that packets arrive.
 pub(super) const NODE_PORT: u16 = 32767;
-const VXLAN_LINK: &str = "flannel.1";
+const VXLAN_LINKS: [&str; 2] = ["flannel.1", "flannel-v6.1"];
 
 pub(super) type Networks<'a> = BTreeMap<&'a str, &'a Network>;
 
@@ -44,8 +44,10 @@ pub(super) fn checks(cluster: &Cluster, from: &str, networks: &Networks<'_>) -> 
         let mut add = |check, is_pod_network| {
             found.push(Planned { to: Some(to.name.to_string()), check, is_pod_network })
         };
-        add(Check::Ping { host: to.address.to_string() }, false);
-        add(Check::Mtu { host: to.address.to_string() }, false);
+        for address in to.address.iter() {
+            add(Check::Ping { host: address.to_string() }, false);
+            add(Check::Mtu { host: address.to_string() }, false);
+        }
         for (address, port) in ports(cluster, from, to) {
             add(Check::Tcp { host: address.to_string(), port }, false);
         }
@@ -58,10 +60,10 @@ pub(super) fn checks(cluster: &Cluster, from: &str, networks: &Networks<'_>) -> 
 }
 
 /// The TCP ports of `docs/ports.md` that `from` must reach.
-fn ports(cluster: &Cluster, from: &Machine, to: &Machine) -> Vec<(Ipv4Addr, u16)> {
+fn ports(cluster: &Cluster, from: &Machine, to: &Machine) -> Vec<(IpAddr, u16)> {
     let (is, has) = (|part| from.parts.contains(&part), |part| to.parts.contains(&part));
     let uses_etcd = has(Part::Etcd) && (is(Part::Etcd) || is(Part::ControlPlane));
-    let (main, etcd) = (to.address, to.address_for(Traffic::Etcd));
+    let (main, etcd) = (to.address.first, to.address_for(Traffic::Etcd));
     let all = [
         // Machines need no route to a management network.
         (to.address_for(Traffic::NodeApi) == main, main, node_api::PORT),
@@ -79,8 +81,13 @@ fn ports(cluster: &Cluster, from: &Machine, to: &Machine) -> Vec<(Ipv4Addr, u16)
 }
 
 fn vxlan_address(network: &Network) -> Option<String> {
-    let link = network.links.iter().find(|link| link.name == VXLAN_LINK)?;
-    Some(link.addresses.iter().find_map(|address| address.strip_suffix("/32"))?.to_owned())
+    let link = VXLAN_LINKS.iter().find_map(|name| network.links.iter().find(|link| link.name == *name))?;
+    Some(
+        link.addresses
+            .iter()
+            .find_map(|address| address.strip_suffix("/32").or(address.strip_suffix("/128")))?
+            .to_owned(),
+    )
 }
 
 #[cfg(test)]

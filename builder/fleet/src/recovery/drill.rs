@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use machine_config::Part;
+use machine_config::families::{Dual, Family, Ip as _, nth_address};
 use node_api::Verb;
 use node_api::reply::Accepted;
 use progress::{Amount, Outcome};
@@ -64,25 +65,33 @@ struct Resource {
 /// The description of a cluster of two machines that can serve the objects of `real`.
 pub fn description(real: &Plan) -> Result<String> {
     let (pods, services, domain) = (real.network.pods, real.network.services, &real.network.domain);
-    let is_free = |[a, b, c]: &[u8; 3]| {
-        let subnet = Ipv4Net::new_assert([*a, *b, *c, 0].into(), 24);
-        [pods, services].iter().all(|used| !used.contains(&subnet) && !subnet.contains(used))
+    let free = |family| {
+        let candidates = SUBNETS.map(|[a, b, c]| match family {
+            Family::V4 => IpNet::new_assert([a, b, c, 0].into(), 24),
+            Family::V6 => IpNet::new_assert([0xfd00_u16, a.into(), b.into(), 0, 0, 0, 0, 0].into(), 64),
+        });
+        candidates.into_iter().find(|it| {
+            pods.iter().chain(services.iter()).all(|used| !used.contains(it) && !it.contains(&used))
+        })
     };
-    let [a, b, c] = SUBNETS.into_iter().find(is_free).context("finding a subnet for the lab")?;
-    let net = format!("{a}.{b}.{c}");
+    let subnets: Option<Vec<IpNet>> = pods.iter().map(|it| free(it.family())).collect();
+    let subnets = subnets.and_then(|it| Dual::from_list(&it).ok()).context("finding a subnet for the lab")?;
+    let [etcd, api] = [11, 12].map(|n| subnets.map(|subnet| nth_address(subnet, n)).joined());
+    let gateway = nth_address(subnets.first, 1);
+    let [machines, pods, services] = [subnets, pods, services].map(Dual::joined);
     Ok(format!(
         r#"name = "etcd-verify"
 etcd = {{ quota = "8 GiB" }}
 machine = [
-    {{ name = "verify-etcd", role = "etcd", address = "{net}.11" }},
-    {{ name = "verify-api", role = "control-plane", address = "{net}.12" }},
+    {{ name = "verify-etcd", role = "etcd", address = "{etcd}" }},
+    {{ name = "verify-api", role = "control-plane", address = "{api}" }},
 ]
 
 [network]
-machines = "{net}.0/24"
-gateway = "{net}.1"
-resolvers = ["{net}.1"]
-time-servers = ["{net}.1"]
+machines = "{machines}"
+gateway = "{gateway}"
+resolvers = ["{gateway}"]
+time-servers = ["{gateway}"]
 pods = "{pods}"
 services = "{services}"
 domain = "{domain}"
@@ -159,7 +168,7 @@ mod tests {
         real.network.pods = "10.64.0.0/10".parse().unwrap();
         real.network.services = "172.30.0.0/16".parse().unwrap();
         let lab = parse_shipped(&description(&real).unwrap()).unwrap();
-        assert_eq!(lab.network.machines.to_string(), "192.168.77.0/24");
+        assert_eq!(lab.network.machines.joined(), "192.168.77.0/24");
         assert_eq!(lab.network.services, real.network.services);
     }
 }

@@ -5,6 +5,7 @@
 pub mod configure;
 pub mod defragment;
 mod drain;
+pub(crate) mod dual_stack;
 pub mod engine;
 mod failed;
 pub mod fleet;

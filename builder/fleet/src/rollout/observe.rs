@@ -86,9 +86,11 @@ async fn look(
 /// networks have NICs without an ordinary one.
 fn has_virtual_address(network: &Network) -> bool {
     network.links.iter().any(|link| {
-        let single = link.addresses.iter().filter(|address| address.ends_with("/32")).count();
-        let ipv4 = link.addresses.iter().filter(|address| !address.contains(':')).count();
-        (1..ipv4).contains(&single)
+        // Link-local addresses are on every NIC.
+        let usual = link.addresses.iter().filter(|address| !address.starts_with("fe80:"));
+        let (single, others): (Vec<_>, Vec<_>) =
+            usual.partition(|it| it.ends_with(if it.contains(':') { "/128" } else { "/32" }));
+        !single.is_empty() && !others.is_empty()
     })
 }
 

@@ -17,9 +17,20 @@ use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine};
 
 /// Moves the machine's work to others, reboots it, and waits until it is healthy. Returns how long it took.
 pub async fn reboot(fleet: &Fleet, machine: &Machine, end: &EndRequest) -> Result<Duration> {
+    reboot_after(async { Ok(()) }, fleet, machine, end).await
+}
+
+/// Like [`reboot`], with a step between the drain and the reboot.
+pub(super) async fn reboot_after(
+    step: impl Future<Output = Result<()>>,
+    fleet: &Fleet,
+    machine: &Machine,
+    end: &EndRequest,
+) -> Result<Duration> {
     let started = Instant::now();
     let request = ApiRequest::new(Verb::Reboot).with_body(end)?;
     let boot = async {
+        step.await?;
         let mut connection = Connection::open(&fleet.target, machine, CONNECT_TIMEOUT).await?;
         connection.document::<Accepted>(&request).await.map(drop)
     };

@@ -28,12 +28,16 @@ pub fn generate(pool: &str, validity: Validity) -> Result<IssuedCert, PkiError> 
 }
 
 /// The PEM request with which a member proves its name, and signs its address.
-pub fn request(key: &str, name: &str, address: IpAddr) -> Result<String, PkiError> {
+pub fn request(
+    key: &str,
+    name: &str,
+    addresses: impl IntoIterator<Item = IpAddr>,
+) -> Result<String, PkiError> {
     let making = |cause| PkiError::Make { doing: "making the request of a member", cause };
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    params.subject_alt_names.push(SanType::IpAddress(address));
+    params.subject_alt_names.extend(addresses.into_iter().map(SanType::IpAddress));
     params.serialize_request(&KeyPair::from_pem(key).map_err(making)?).and_then(|it| it.pem()).map_err(making)
 }
 

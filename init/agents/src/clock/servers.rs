@@ -1,6 +1,6 @@
 //! The time servers of a machine: addresses and DNS names.
 
-use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
+use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Duration;
@@ -8,12 +8,14 @@ use std::time::Duration;
 use machine_config::machine::Network;
 use machine_config::time_server;
 
+use crate::inspect::links;
+
 /// The C library tries each name server for longer, and services wait for the time.
 const DNS_TIMEOUT: Duration = Duration::from_secs(1);
 const PORT: u16 = 123;
 
 /// The list for the clock agent. `found` are the addresses of the config, or else of the DHCP lease.
-pub(crate) fn servers(network: &Network, found: &[Ipv4Addr]) -> Vec<String> {
+pub(crate) fn servers(network: &Network, found: &[IpAddr]) -> Vec<String> {
     let names = network.time_server_names.iter().cloned();
     // Configured names replace the servers of the lease.
     let found = if network.time_server_names.is_empty() { found } else { &network.time_servers };
@@ -40,13 +42,13 @@ pub(super) fn resolve(server: &str) -> Result<IpAddr, String> {
     // The thread ends by itself after the timeouts of the C library.
     thread::spawn(move || {
         let found = (name.as_str(), PORT).to_socket_addrs();
-        let first = found.map(|found| found.map(|found| found.ip()).find(IpAddr::is_ipv4));
+        let first = found.map(|found| found.map(|found| found.ip()).min_by_key(|it| links::preference(*it)));
         // A failure means that the receiver has stopped waiting.
         let _ = sender.send(first);
     });
     match receiver.recv_timeout(DNS_TIMEOUT) {
         Ok(Ok(Some(address))) => Ok(address),
-        Ok(Ok(None)) => Err("the name has no IPv4 address".to_owned()),
+        Ok(Ok(None)) => Err("the name has no address".to_owned()),
         Ok(Err(error)) => Err(format!("resolving the name: {error}")),
         Err(_) => Err("resolving the name: no answer in time".to_owned()),
     }
@@ -54,6 +56,8 @@ pub(super) fn resolve(server: &str) -> Result<IpAddr, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use machine_config::Part;
 
     use super::*;
@@ -61,7 +65,7 @@ mod tests {
 
     #[test]
     fn configured_names_replace_the_servers_of_the_lease() {
-        let leased = [Ipv4Addr::new(10, 77, 0, 9)];
+        let leased = [IpAddr::V4(Ipv4Addr::new(10, 77, 0, 9))];
         let mut network = config(Part::Worker).network;
         network.time_servers = Vec::new();
         assert_eq!(servers(&network, &leased), ["10.77.0.9"]);

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use jiff::{SignedDuration, Timestamp};
+use machine_config::families::{Family, Ip as _};
 use rsntp::{Config, SntpClient};
 
 use super::discipline::{Bounds, Correction, Decision, Discipline};
@@ -90,11 +91,16 @@ fn read_servers() -> Result<Vec<String>, FileError> {
 
 /// Returns the offset from the first credible answer: what must be added to the machine's clock.
 fn ask(servers: &[String], bounds: Bounds) -> Result<SignedDuration, String> {
-    let client = SntpClient::with_config(Config::default().timeout(SERVER_TIMEOUT));
+    let client = |family: Family| {
+        SntpClient::with_config(
+            Config::default().timeout(SERVER_TIMEOUT).bind_address((family.unspecified(), 0).into()),
+        )
+    };
     let mut reasons = Vec::new();
     for server in servers {
-        let answer = servers::resolve(server)
-            .and_then(|address| client.synchronize(address).map_err(|error| error.to_string()));
+        let answer = servers::resolve(server).and_then(|address| {
+            client(address.family()).synchronize(address).map_err(|error| error.to_string())
+        });
         let offset = match answer {
             Ok(answer) => SignedDuration::try_from_secs_f64(answer.clock_offset().as_secs_f64()),
             Err(error) => {

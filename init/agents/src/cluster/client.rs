@@ -13,6 +13,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use machine_config::host::url_host;
 use machine_config::pem::Secret;
 use rustls::pki_types::ServerName;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -94,7 +95,7 @@ impl Api {
         };
         let config = client_config(&PathBuf::from(paths::PKI).join("kubernetes-ca.crt"), identity)?;
         let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Name(host.to_owned()))?;
-        let server = format!("{host}:{port}");
+        let server = format!("{}:{port}", url_host(host));
         let connecting = async {
             let stream = TcpStream::connect(&server).await?;
             TlsConnector::from(Arc::new(config)).connect(name, stream).await

@@ -239,8 +239,12 @@ impl<'a> Joining<'a> {
             api.merge(path, &json!({ "metadata": { "annotations": { REASON: reason } } })).await?;
         }
         if self.applicants.len() < REFUSED_MAX {
-            let applicant =
-                Applicant { name: claim.name.to_string(), address: claim.address, reason, needs_approval };
+            let applicant = Applicant {
+                name: claim.name.to_string(),
+                address: claim.address.first,
+                reason,
+                needs_approval,
+            };
             self.applicants.insert(claim.name.clone(), applicant);
         }
         Ok(false)

@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -276,7 +276,7 @@ impl<'a> Upkeep<'a> {
 }
 
 /// The machine's resolvers, to which the cluster's DNS forwards other names.
-fn resolvers() -> Vec<Ipv4Addr> {
+fn resolvers() -> Vec<IpAddr> {
     let text = files::read_text(&Path::new(paths::ETC).join("resolv.conf"), 4096).unwrap_or_default();
     text.lines().filter_map(|line| line.strip_prefix("nameserver ")?.trim().parse().ok()).collect()
 }

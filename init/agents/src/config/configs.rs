@@ -6,7 +6,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use machine_config::admission::Binding;
 use machine_config::service::{CONFIG_READERS, Group};
 use machine_config::{MachineConfig, redact};
@@ -26,7 +26,8 @@ use crate::{health, machine};
 
 const KERNEL_SETTINGS: &str = "kernel-settings";
 /// Agents that make the settings of a network trial.
-const NETWORK_READERS: [&str; 2] = [KERNEL_SETTINGS, "network"];
+/// The firewall admits router advertisements only on machines with IPv6.
+const NETWORK_READERS: [&str; 3] = ["firewall", KERNEL_SETTINGS, "network"];
 /// Services that look up the interface of an address and its MTU only when they start.
 const INTERFACE_USERS: [&str; 3] = ["flannel", "keepalived", "virtual-address"];
 /// They restart after a change of sysctls. Otherwise a limit that is too low would show at the next boot of all machines.
@@ -44,7 +45,7 @@ pub(super) struct Configs {
     trial: Option<Trial>,
     source: Source,
     /// Each address with the index and MTU of its interface.
-    interfaces: Vec<(Ipv4Net, u32, Option<u32>)>,
+    interfaces: Vec<(IpNet, u32, Option<u32>)>,
 }
 
 impl Configs {

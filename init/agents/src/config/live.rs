@@ -27,9 +27,13 @@ pub(super) fn needs_reboot(running: &MachineConfig, next: &MachineConfig) -> Opt
 
 /// `running` with the settings of `next` that can cut a machine off, if these differ.
 pub(super) fn on_trial(running: &MachineConfig, next: &MachineConfig) -> Option<MachineConfig> {
-    let Network { addressing, link, routes, extra, address, .. } = next.network.clone();
+    let Network { addressing, link, routes, extra, address, ipv6, .. } = next.network.clone();
     let mut tried = running.clone();
-    tried.network = Network { addressing, link, routes, extra, ..tried.network };
+    tried.network = Network { addressing, link, routes, extra, address, ipv6, ..tried.network };
+    if address != running.network.address {
+        // A member looks for its IPv6 address in these subnets.
+        tried.cluster.pools.clone_from(&next.cluster.pools);
+    }
     tried.header.mac.clone_from(&next.header.mac);
     let is_of_network = |name: &str| name.starts_with("net.");
     tried.system.sysctls.retain(|name, _| !is_of_network(name));
@@ -37,7 +41,7 @@ pub(super) fn on_trial(running: &MachineConfig, next: &MachineConfig) -> Option<
         .system
         .sysctls
         .extend(next.system.sysctls.clone().into_iter().filter(|(name, _)| is_of_network(name)));
-    (tried != *running && address == running.network.address).then_some(tried)
+    (tried != *running && address.first == running.network.address.first).then_some(tried)
 }
 
 pub(super) fn proof(running: &MachineConfig, next: &MachineConfig) -> Proof {
@@ -52,6 +56,8 @@ pub(super) fn proof(running: &MachineConfig, next: &MachineConfig) -> Proof {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use machine_config::Part;
     use machine_config::kubernetes::Included;
 
@@ -79,7 +85,7 @@ mod tests {
         assert_eq!(needs_reboot(&running, &next), None);
         next.cluster.kubernetes.kube_proxy = Included(false);
         assert_eq!(needs_reboot(&running, &next), Some("kube-proxy is switched on or off"));
-        next.network.address = [10, 77, 0, 99].into();
+        next.network.address = IpAddr::from([10, 77, 0, 99]).into();
         assert_eq!(needs_reboot(&running, &next), Some("its own address changes"));
     }
 }

@@ -94,8 +94,7 @@ fn serve(notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
     early::encrypt_first(&accepted.config, notifier)?;
     let mut configs = Configs::of_this_boot(&accepted)?;
     let Header { machine, pool, cluster, serial, expires, .. } = &configs.stored.header;
-    let place =
-        pool.as_ref().map_or(configs.running.network.address.to_string(), |pool| format!("pool {pool}"));
+    let place = pool.as_ref().map_or(configs.running.network.address.joined(), |pool| format!("pool {pool}"));
     tracing::info!(serial, source = %accepted.source, %expires, "config accepted");
     notifier.status(&format!("is {machine} of cluster {cluster}, {place}"));
     let offers = offer::listen()?;

@@ -1,10 +1,11 @@
 //! Runs etcdctl and etcdutl.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::process::{Command, Stdio};
 
 use machine_config::Part;
+use machine_config::host::url_host;
 use machine_config::link::Traffic;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -65,7 +66,7 @@ impl Etcdctl {
 
     /// For any of the members at these addresses.
     pub(super) fn at(hosts: impl IntoIterator<Item = impl std::fmt::Display>) -> Self {
-        let urls = hosts.into_iter().map(|host| format!("https://{host}:{CLIENT_PORT}"));
+        let urls = hosts.into_iter().map(|host| format!("https://{}:{CLIENT_PORT}", url_host(host)));
         Self { endpoints: urls.collect::<Vec<_>>().join(",") }
     }
 
@@ -96,7 +97,7 @@ impl Etcdctl {
 }
 
 /// The addresses of the other members that the config names.
-pub(super) fn other_members() -> Result<Vec<Ipv4Addr>, MachineError> {
+pub(super) fn other_members() -> Result<Vec<IpAddr>, MachineError> {
     let config = machine::load_plain()?;
     let others = config.cluster.with_part(Part::Etcd).filter(|other| other.name != config.header.machine);
     Ok(others.map(|other| other.address_for(Traffic::Etcd)).collect())
@@ -124,7 +125,7 @@ fn reason(stderr: &str) -> String {
 
 /// The URL by which other members know the member with this address or name.
 pub(super) fn peer_url(host: impl std::fmt::Display) -> String {
-    format!("https://{host}:{PEER_PORT}")
+    format!("https://{}:{PEER_PORT}", url_host(host))
 }
 
 /// An ID as etcdctl expects it.

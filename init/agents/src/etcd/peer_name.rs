@@ -29,7 +29,10 @@ pub(super) fn keep(id: u64) -> Outcome<()> {
 /// A name stands for the machine's first address only.
 fn wanted(config: &PlainConfig) -> String {
     let own = config.cluster.machine(&config.header.machine);
-    match own.map(|own| own.address_for(Traffic::Etcd)).filter(|address| *address != config.network.address) {
+    match own
+        .map(|own| own.address_for(Traffic::Etcd))
+        .filter(|address| *address != config.network.address.first)
+    {
         Some(extra) => peer_url(extra),
         None => peer_url(&config.header.machine),
     }

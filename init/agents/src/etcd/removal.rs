@@ -1,6 +1,6 @@
 //! Removes the member of a machine that leaves the cluster.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const ATTEMPTS: usize = 10;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A machine without a member stays as it is.
-pub(super) fn remove(name: &str, address: Ipv4Addr) -> Outcome<()> {
+pub(super) fn remove(name: &str, address: IpAddr) -> Outcome<()> {
     let etcdctl = Etcdctl::local();
     let members = etcdctl.members().map_err(text)?;
     let Some(leaving) = find(&members, name, &peer_url(address)) else { return Ok(()) };

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
 use machine_config::MachineName;
+use machine_config::families::Family;
 
 use crate::icmp::{self, Echo};
 
@@ -31,21 +32,22 @@ impl Peer {
     }
 }
 
-pub(super) type Peers = BTreeMap<Ipv4Addr, Peer>;
+pub(super) type Peers = BTreeMap<IpAddr, Peer>;
 
 #[derive(Debug)]
 pub(super) struct Pings {
     socket: UdpSocket,
+    family: Family,
     id: [u8; 2],
     round: u32,
 }
 
 impl Pings {
-    pub(super) fn open() -> io::Result<Self> {
-        let socket = node_sys::icmp::open()?;
+    pub(super) fn open(family: Family) -> io::Result<Self> {
+        let socket = icmp::open(family)?;
         socket.set_nonblocking(true)?;
         let [high, low, ..] = node_sys::host::random()?;
-        Ok(Self { socket, id: [high, low], round: 0 })
+        Ok(Self { socket, family, id: [high, low], round: 0 })
     }
 
     /// Afterwards, a node that has answered the last round has missed none.
@@ -60,8 +62,8 @@ impl Pings {
         let is_all = self.round.is_multiple_of(RARELY);
         self.round = self.round.wrapping_add(1);
         let due = peers.iter().filter(|(_, peer)| is_all || peer.missed.is_some_and(|missed| missed < LONG));
-        let due: Vec<Ipv4Addr> = due.map(|(address, _)| *address).collect();
-        let request = icmp::request(self.id, 0, Echo::default().bytes);
+        let due: Vec<IpAddr> = due.map(|(address, _)| *address).collect();
+        let request = icmp::request(self.family, self.id, 0, Echo::default().bytes);
         for addresses in due.chunks(PINGS_AT_ONCE) {
             for address in addresses {
                 // A ping that was not sent is not missed. Those to many lost nodes can fill the socket's buffer.
@@ -79,9 +81,10 @@ impl Pings {
         let mut buffer = [0; 160];
         // Bounded, because the socket gets all ICMP messages of the machine.
         for _ in 0..peers.len().saturating_add(1024) {
-            let Ok(length) = self.socket.recv(&mut buffer) else { return };
-            let from = buffer.get(..length).and_then(|packet| icmp::reply_from(packet, self.id));
-            if let Some(peer) = from.and_then(|from| peers.get_mut(&from)) {
+            let Ok((length, from)) = self.socket.recv_from(&mut buffer) else { return };
+            if buffer.get(..length).is_some_and(|packet| icmp::is_reply(self.family, packet, self.id))
+                && let Some(peer) = peers.get_mut(&from.ip())
+            {
                 peer.missed = Some(0);
             }
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
+use machine_config::families::Ip as _;
 use machine_config::{MachineName, Part};
 use node_common::notify::Notifier;
 use serde_json::json;
@@ -53,10 +54,11 @@ pub fn run() -> Result<(), FailoverError> {
     let others = config.cluster.machines.iter().filter(|machine| machine.is_node() && machine.name != *own);
     let peers = others.map(|machine| {
         let is_control_plane = machine.parts.contains(&Part::ControlPlane);
-        (machine.address, Peer { name: machine.name.clone(), is_control_plane, missed: None })
+        (machine.address.first, Peer { name: machine.name.clone(), is_control_plane, missed: None })
     });
     let peers = RefCell::new(peers.collect());
-    let pings = Pings::open().map_err(io("opening a socket for pings"))?;
+    let pings =
+        Pings::open(config.network.address.first.family()).map_err(io("opening a socket for pings"))?;
     let cluster = config.cluster.clone();
     std::thread::Builder::new().spawn(move || grace::keep(&cluster)).map_err(io("starting a thread"))?;
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -4,7 +4,7 @@
 //! next renewal cancels all votes.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -49,7 +49,7 @@ impl Lease {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Suspect {
     pub name: MachineName,
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     pub silence: Duration,
     /// The other control planes that answer. All must agree.
     pub voters: Vec<MachineName>,
@@ -77,7 +77,7 @@ pub(super) fn suspects(peers: &Peers) -> Vec<Suspect> {
     {
         return Vec::new();
     }
-    let suspect = |(address, peer): (&Ipv4Addr, &Peer)| {
+    let suspect = |(address, peer): (&IpAddr, &Peer)| {
         let silence = peer.silence().filter(|silence| *silence >= SUSPECT_AFTER)?;
         Some(Suspect { name: peer.name.clone(), address: *address, silence, voters: voters.clone() })
     };
@@ -105,6 +105,8 @@ pub(super) fn verdict(own: &MachineName, suspect: &Suspect, lease: &Lease, now: 
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use serde_json::json;
 
     use super::*;
@@ -115,7 +117,7 @@ mod tests {
             let (name, seconds) = word.split_once(':').unwrap();
             let missed = seconds.parse().ok().map(|seconds: u32| seconds * 2);
             (
-                number.into(),
+                Ipv4Addr::from_bits(number).into(),
                 Peer { name: name.parse().unwrap(), is_control_plane: name.starts_with("cp"), missed },
             )
         };

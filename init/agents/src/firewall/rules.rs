@@ -3,6 +3,8 @@
 use std::fmt::Write;
 use std::net::SocketAddrV4;
 
+use ipnet::IpNet;
+use machine_config::families::{Family, Ip as _};
 use machine_config::kubernetes::NetworkPlugin;
 use machine_config::link::Traffic;
 use machine_config::machine::{Cluster, Machine};
@@ -29,6 +31,14 @@ table inet slipway {
 ";
 const END: &str = "    }\n}\n";
 
+/// A switch that gets no answer to MLD queries stops passing neighbour discovery.
+const IPV6_LINK: [&str; 2] = [
+    "ip6 saddr fe80::/10 icmpv6 type { nd-router-advert, mld-listener-query } accept",
+    "ip6 daddr fe80::/10 udp dport 546 accept comment \"DHCPv6\"",
+];
+/// The metadata servers of AWS and Google Cloud.
+const IPV6_METADATA: &str =
+    "add rule inet slipway forward ip6 daddr { fd00:ec2::254, fd20:ce::254 } tcp dport 80 reject\n";
 const API_SERVER: u16 = 6443;
 /// The second port of Azure's host.
 const AZURE_EXTENSIONS: u16 = 32526;
@@ -37,60 +47,51 @@ pub(super) fn rules(config: &PlainConfig) -> String {
     let cluster = &config.cluster;
     let own = cluster.machines.iter().find(|machine| machine.name == config.header.machine);
     let has = |part| own.is_some_and(|machine| machine.parts.contains(&part));
-    let nodes = nodes(cluster);
-    let pods = cluster.pod_subnet.trunc();
-    let from_pods = match cluster.kubernetes.network_plugin {
-        // The lookup refuses pod addresses that come from outside the pod network.
-        NetworkPlugin::Flannel => format!("ip saddr {pods} fib saddr . iif oif exists"),
-        // Other plugins route pods in their own ways, some of them outside the kernel's table.
-        NetworkPlugin::None => format!("ip saddr {pods}"),
-    };
-    let mut rules = Vec::new();
-    if let Some(own) = own.filter(|own| own.address_for(Traffic::NodeApi) != own.address) {
+    let (nodes, pods) = (nodes(cluster), pods(cluster));
+    let mut rules = config.network.ipv6.iter().flat_map(|_| IPV6_LINK).map(str::to_owned).collect::<Vec<_>>();
+    if let Some(own) = own.filter(|own| own.addresses_for(Traffic::NodeApi) != own.address) {
+        let port = node_api::PORT;
         // Linux accepts packets for each of its addresses on all interfaces.
-        rules.push(format!("tcp dport {} fib daddr . iif type != local drop", node_api::PORT));
-        rules.push(format!(
-            "tcp dport {} ip daddr != {} drop",
-            node_api::PORT,
-            own.address_for(Traffic::NodeApi)
-        ));
-        rules.push(format!("tcp dport {} meta nfproto ipv6 drop", node_api::PORT));
+        rules.push(format!("tcp dport {port} fib daddr . iif type != local drop"));
+        rules.extend(Family::BOTH.map(|family| match own.addresses_for(Traffic::NodeApi).of(family) {
+            Some(address) => format!("tcp dport {port} {} daddr != {address} drop", header(family)),
+            None => format!("tcp dport {port} meta nfproto {} drop", family.to_string().to_lowercase()),
+        }));
     }
     rules.push(format!("tcp dport {} accept comment \"node API\"", node_api::PORT));
     if has(Part::Lb) {
         let balancers = addresses(cluster.with_part(Part::Lb));
         rules.push(format!("tcp dport {{ {}, 8404 }} accept comment \"haproxy\"", cluster.endpoint.port));
-        rules.push(format!("ip saddr {balancers} ip protocol 112 accept comment \"VRRP\""));
-        rules.push(format!("ip saddr {balancers} udp dport {} accept comment \"connections\"", tickle::PORT));
+        rules.extend(balancers.then("meta l4proto 112 accept comment \"VRRP\""));
+        rules.extend(balancers.then(&format!("udp dport {} accept comment \"connections\"", tickle::PORT)));
     }
     if has(Part::Etcd) {
         let members = addresses(cluster.with_part(Part::Etcd));
         let clients = addresses(cluster.machines.iter().filter(|machine| {
             machine.parts.contains(&Part::ControlPlane) || machine.parts.contains(&Part::Etcd)
         }));
-        rules.push(format!("ip saddr {clients} tcp dport {{ 2379, 2381, 2382 }} accept comment \"etcd\""));
-        rules.push(format!("ip saddr {members} tcp dport 2380 accept comment \"etcd\""));
+        rules.extend(clients.then("tcp dport { 2379, 2381, 2382 } accept comment \"etcd\""));
+        rules.extend(members.then("tcp dport 2380 accept comment \"etcd\""));
         if cluster.kubernetes.expose_metrics {
-            rules.push(format!("ip saddr {nodes} tcp dport 2381 accept comment \"metrics\""));
+            rules.extend(nodes.then("tcp dport 2381 accept comment \"metrics\""));
             if own.is_some_and(Machine::is_node) {
-                rules.push(format!("{from_pods} tcp dport 2381 accept comment \"metrics\""));
+                rules.extend(pods.then("tcp dport 2381 accept comment \"metrics\""));
             }
         }
         // The rules for nodes and pods below would allow them.
         rules.push("tcp dport { 2379-2382 } drop".to_owned());
     }
     if has(Part::ControlPlane) {
-        let from = if is_behind_own_balancer(cluster) {
-            format!("ip saddr {} ", addresses(cluster.with_part(Part::Lb)))
-        } else {
-            String::new()
-        };
-        rules.push(format!("{from}tcp dport {API_SERVER} accept comment \"Kubernetes API\""));
+        let rule = format!("tcp dport {API_SERVER} accept comment \"Kubernetes API\"");
+        match is_behind_own_balancer(cluster) {
+            true => rules.extend(addresses(cluster.with_part(Part::Lb)).then(&rule)),
+            false => rules.push(rule),
+        }
     }
     if own.is_some_and(Machine::is_node) {
         // Pods have their node's address outside the pod network, and pods with `hostNetwork` listen on any port.
-        rules.push(format!("ip saddr {nodes} accept comment \"kubelet, VXLAN, pods\""));
-        rules.push(format!("{from_pods} accept comment \"pods\""));
+        rules.extend(nodes.then("accept comment \"kubelet, VXLAN, pods\""));
+        rules.extend(pods.then("accept comment \"pods\""));
         if cluster.kubernetes.network_plugin == NetworkPlugin::None {
             // Clients of Cilium's Ingress and Gateway pass this hook on their way to its proxy.
             rules.push("meta mark & 0xf00 == 0x200 accept comment \"Cilium's proxy\"".to_owned());
@@ -130,27 +131,64 @@ pub(super) fn for_metadata(platform: Platform, server: &Server) -> String {
             address.port()
         );
     }
-    text
+    text + IPV6_METADATA
 }
 
 /// Whether clients reach the API server only through machines with the part `lb`.
 fn is_behind_own_balancer(cluster: &Cluster) -> bool {
-    let is_endpoint = |machine: &Machine| machine.address.to_string() == cluster.endpoint.host;
+    let is_endpoint = |machine: &Machine| cluster.endpoint.is_at(machine);
     cluster.with_part(Part::Lb).next().is_some() && !cluster.with_part(Part::ControlPlane).any(is_endpoint)
 }
 
-fn nodes(cluster: &Cluster) -> String {
+/// Matches packets of some senders, once for each family in which they have addresses.
+struct Senders(Vec<String>);
+
+impl Senders {
+    fn of(subnets: &[IpNet]) -> Self {
+        let text = |it: &IpNet| {
+            if it.prefix_len() == it.max_prefix_len() { it.addr().to_string() } else { it.to_string() }
+        };
+        let of_family = |family| {
+            let set: Vec<String> = subnets.iter().filter(|it| it.family() == family).map(text).collect();
+            (!set.is_empty()).then(|| format!("{} saddr {{ {} }}", header(family), set.join(", ")))
+        };
+        Self(Family::BOTH.into_iter().filter_map(of_family).collect())
+    }
+
+    fn then(&self, rest: &str) -> Vec<String> {
+        self.0.iter().map(|senders| format!("{senders} {rest}")).collect()
+    }
+}
+
+fn header(family: Family) -> &'static str {
+    if family == Family::V4 { "ip" } else { "ip6" }
+}
+
+fn pods(cluster: &Cluster) -> Senders {
+    let lookup = match cluster.kubernetes.network_plugin {
+        // The lookup refuses pod addresses that come from outside the pod network.
+        NetworkPlugin::Flannel => " fib saddr . iif oif exists",
+        // Other plugins route pods in their own ways, some of them outside the kernel's table.
+        NetworkPlugin::None => "",
+    };
+    Senders(
+        cluster
+            .pod_subnet
+            .trunc()
+            .iter()
+            .map(|pods| format!("{} saddr {pods}{lookup}", header(pods.family())))
+            .collect(),
+    )
+}
+
+fn nodes(cluster: &Cluster) -> Senders {
     let listed = cluster.machines.iter().filter(|machine| machine.is_node()).flat_map(Machine::addresses);
     let listed = listed.filter(|address| !address.is_unspecified() && !cluster.is_for_workers(*address));
-    set(listed.map(|address| address.to_string()).chain(cluster.workers.iter().map(ToString::to_string)))
+    Senders::of(&listed.map(IpNet::from).chain(cluster.workers.iter().copied()).collect::<Vec<_>>())
 }
 
-fn addresses<'a>(machines: impl Iterator<Item = &'a Machine>) -> String {
-    set(machines.flat_map(Machine::addresses))
-}
-
-fn set(elements: impl Iterator<Item = impl ToString>) -> String {
-    format!("{{ {} }}", elements.map(|element| element.to_string()).collect::<Vec<_>>().join(", "))
+fn addresses<'a>(machines: impl Iterator<Item = &'a Machine>) -> Senders {
+    Senders::of(&machines.flat_map(Machine::addresses).map(IpNet::from).collect::<Vec<_>>())
 }
 
 #[cfg(test)]
@@ -200,7 +238,7 @@ mod tests {
             [
                 NODE_API,
                 "tcp dport { 6443, 8404 } accept comment \"haproxy\"",
-                "ip saddr { 10.77.0.10 } ip protocol 112 accept comment \"VRRP\"",
+                "ip saddr { 10.77.0.10 } meta l4proto 112 accept comment \"VRRP\"",
                 "ip saddr { 10.77.0.10 } udp dport 7444 accept comment \"connections\"",
             ]
         );
@@ -292,7 +330,27 @@ mod tests {
     fn pods_reach_neither_of_azures_services() {
         let text = for_metadata(Platform::Azure, &Server::from_cmdline("").unwrap());
         judge(&(rules(&single().plain()) + &text));
-        assert_eq!(text.matches("tcp dport 80 reject").count(), 2, "{text}");
+        assert_eq!(text.matches("tcp dport 80 reject").count(), 3, "{text}");
         assert!(text.contains("tcp dport 32526 reject"), "{text}");
+    }
+
+    #[test]
+    fn each_rule_for_ipv4_senders_has_a_twin_for_ipv6() {
+        let twin = |text: &str| {
+            text.replace("10.77.0.", "fd00::")
+                .replace("10.244.0.0/16", "fd01::/56")
+                .replace("ip saddr", "ip6 saddr")
+        };
+        for mut config in [config(Part::Lb), config(Part::Etcd), config(Part::ControlPlane), single()] {
+            let mut expected =
+                Vec::from_iter(own_rules(&config).iter().flat_map(|rule| [rule.clone(), twin(rule)]));
+            expected.dedup();
+            config.network.ipv6 = toml::from_str("prefix-length = 64").ok();
+            config.cluster.pod_subnet.second = "fd01::/56".parse().ok();
+            for machine in &mut config.cluster.machines {
+                machine.address.second = twin(&machine.address.joined()).parse().ok();
+            }
+            assert_eq!(own_rules(&config)[IPV6_LINK.len()..], expected);
+        }
     }
 }

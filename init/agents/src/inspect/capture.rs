@@ -66,7 +66,7 @@ fn link(request: &CaptureRequest) -> Result<String, String> {
         }
         (None, None) => {
             let own = machine::load_plain().map_err(|error| error.to_string())?.network.address;
-            links::route(own).map(|route| route.link).ok_or_else(|| "name a link".to_owned())
+            links::route(own.first).map(|route| route.link).ok_or_else(|| "name a link".to_owned())
         }
     }
 }

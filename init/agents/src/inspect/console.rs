@@ -1,9 +1,10 @@
 //! Shows the state of gateway, DNS and peers on the console, for a machine that operators may not reach.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
 
+use machine_config::families::Family;
 use node_api::inspect::Check;
 use node_common::notify::Notifier;
 
@@ -14,8 +15,6 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// While nothing answers, so that the problem soon ends with its cause.
 const RETRY: Duration = Duration::from_secs(2);
 const PEERS: usize = 3;
-/// Reserved for documentation, so only a default route leads there. It gets no packet.
-const ANYWHERE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 
 /// Whether hosts answer, by their names.
 #[derive(Debug)]
@@ -69,7 +68,9 @@ pub(super) fn watch(mut notifier: Notifier) {
 }
 
 fn observe() -> Answers {
-    let gateway = links::route(ANYWHERE).and_then(|route| route.gateway);
+    // A ping to a link-local address would need its interface.
+    let is_link_local = |address: &IpAddr| matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
+    let gateway = Family::BOTH.into_iter().find_map(links::gateway).filter(|it| !is_link_local(it));
     let config = machine::load_plain().ok();
     let peers = config.iter().flat_map(|config| {
         config.cluster.machines.iter().filter(|peer| peer.name != config.header.machine).take(PEERS)
@@ -77,7 +78,7 @@ fn observe() -> Answers {
     Answers {
         gateway: gateway.map(|address| (address.to_string(), probe::answers(address))),
         peers: peers
-            .map(|peer| (format!("{} {}", peer.name, peer.address), probe::answers(peer.address)))
+            .map(|peer| (format!("{} {}", peer.name, peer.address.first), probe::answers(peer.address.first)))
             .collect(),
     }
 }

@@ -1,10 +1,13 @@
 //! Links and routes, from /sys and /proc.
 
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use ipnet::Ipv4Net;
+use futures_util::TryStreamExt as _;
+use ipnet::IpNet;
+use machine_config::families::{Family, Ip as _};
+use rtnetlink::packet_route::neighbour::{NeighbourAddress, NeighbourAttribute};
 
 const LINKS: &str = "/sys/class/net";
 const IFF_UP: u32 = 1;
@@ -14,7 +17,7 @@ const BRIDGE_ENTRY: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Route {
     pub link: String,
-    pub gateway: Option<Ipv4Addr>,
+    pub gateway: Option<IpAddr>,
 }
 
 pub(super) fn names() -> Vec<String> {
@@ -52,37 +55,76 @@ pub(super) fn carriers() -> Vec<(String, bool)> {
     names().into_iter().filter(is_used).map(with_carrier).collect()
 }
 
-pub(super) fn route(to: Ipv4Addr) -> Option<Route> {
-    best_route(&fs::read_to_string("/proc/net/route").ok()?, to)
+pub(super) fn route(to: IpAddr) -> Option<Route> {
+    let table = if to.is_ipv4() { "/proc/net/route" } else { "/proc/net/ipv6_route" };
+    best_route(&fs::read_to_string(table).ok()?, to)
 }
 
-fn best_route(table: &str, to: Ipv4Addr) -> Option<Route> {
-    let address = |hex: &str| Some(Ipv4Addr::from(u32::from_str_radix(hex, 16).ok()?.to_ne_bytes()));
+/// The router of the default route.
+pub(crate) fn gateway(family: Family) -> Option<IpAddr> {
+    route(family.unspecified())?.gateway
+}
+
+/// Sorts the addresses of a name: those with a route come first, and then IPv4.
+pub(crate) fn preference(address: IpAddr) -> impl Ord {
+    (route(address).is_none(), address.family())
+}
+
+fn best_route(table: &str, to: IpAddr) -> Option<Route> {
+    let hex = |digits: &str| u32::from_str_radix(digits, 16).ok();
+    let v4 = |digits: &str| Some(IpAddr::from(hex(digits)?.to_ne_bytes()));
+    let v6 = |digits: &str| Some(IpAddr::from(u128::from_str_radix(digits, 16).ok()?.to_be_bytes()));
     let parse = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let [link, network, gateway, _, _, _, metric, mask, ..] = words[..] else { return None };
-        let network = Ipv4Net::with_netmask(address(network)?, address(mask)?).ok()?;
-        let gateway = address(gateway).filter(|gateway| !gateway.is_unspecified());
-        let rank = (network.prefix_len(), std::cmp::Reverse(metric.parse::<u32>().ok()?));
+        let (link, network, gateway, metric) = match words[..] {
+            [link, network, gateway, _, _, _, metric, mask, ..] if to.is_ipv4() => {
+                (link, IpNet::with_netmask(v4(network)?, v4(mask)?), v4(gateway), metric.parse().ok())
+            }
+            // The kernel lists "no route" as a default route on `lo`.
+            [network, length, _, _, gateway, metric, _, _, _, link] if (link, length) != ("lo", "00") => {
+                (link, IpNet::new(v6(network)?, hex(length)?.try_into().ok()?), v6(gateway), hex(metric))
+            }
+            _ => return None,
+        };
+        let (network, gateway) = (network.ok()?, gateway.filter(|gateway| !gateway.is_unspecified()));
+        let rank = (network.prefix_len(), std::cmp::Reverse(metric?));
         network.contains(&to).then(|| (rank, Route { link: link.to_owned(), gateway }))
     };
     table.lines().filter_map(parse).max_by_key(|(rank, _)| *rank).map(|(_, route)| route)
 }
 
 /// The host's end of a pod's link. The pod must have answered a packet recently.
-pub(super) fn of_pod(pod: Ipv4Addr) -> Option<String> {
+pub(super) fn of_pod(pod: IpAddr) -> Option<String> {
     let Route { link, gateway: None } = route(pod)? else { return None };
     let Ok(table) = fs::read(path(&link, "brforward")) else {
         // Some network plugins have a route to each pod.
         return (number(&link, "iflink") != number(&link, "ifindex")).then_some(link);
     };
-    let neighbours = fs::read_to_string("/proc/net/arp").ok()?;
-    let neighbour = neighbours.lines().find(|line| line.split(' ').next() == Some(&pod.to_string()))?;
-    let mac = neighbour.split_whitespace().nth(3)?.split(':').map(|byte| u8::from_str_radix(byte, 16).ok());
-    let mac = mac.collect::<Option<Vec<u8>>>()?;
+    let mac = neighbour(pod)?;
     let entry = table.as_chunks::<BRIDGE_ENTRY>().0.iter().find(|entry| entry.starts_with(&mac))?;
     let port = u32::from(u16::from_le_bytes([entry[6], entry[12]]));
     entries(&path(&link, "brif")).into_iter().find(|name| number(name, "brport/port_no") == Some(port))
+}
+
+/// The MAC address of a host. `/proc` has none for IPv6.
+fn neighbour(host: IpAddr) -> Option<Vec<u8>> {
+    let wanted = NeighbourAttribute::Destination(match host {
+        IpAddr::V4(host) => NeighbourAddress::Inet(host),
+        IpAddr::V6(host) => NeighbourAddress::Inet6(host),
+    });
+    let all: Vec<_> =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?.block_on(async {
+            let (connection, netlink, _) = rtnetlink::new_connection().ok()?;
+            tokio::spawn(connection);
+            netlink.neighbours().get().execute().try_collect().await.ok()
+        })?;
+    all.into_iter()
+        .filter(|entry| entry.attributes.contains(&wanted))
+        .flat_map(|entry| entry.attributes)
+        .find_map(|attribute| match attribute {
+            NeighbourAttribute::LinkLayerAddress(mac) => Some(mac),
+            _ => None,
+        })
 }
 
 #[cfg(test)]

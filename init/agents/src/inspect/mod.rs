@@ -4,7 +4,7 @@ mod capture;
 mod console;
 mod dns;
 mod filter;
-mod links;
+pub(crate) mod links;
 mod probe;
 mod read;
 mod tls;

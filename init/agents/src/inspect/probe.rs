@@ -1,10 +1,11 @@
 //! Runs the checks of `slipway probe`.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, TcpStream, ToSocketAddrs as _};
+use std::net::{IpAddr, TcpStream, ToSocketAddrs as _};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use machine_config::families::Family;
 use node_api::inspect::{Check, Fault, ProbeResult};
 use node_api::limits::CHECKS_MAX;
 
@@ -75,11 +76,10 @@ fn no_answer() -> (Fault, String) {
     (Fault::NoAnswer, "no answer".to_owned())
 }
 
-fn resolve(host: &str) -> Outcome<Ipv4Addr> {
-    let mut found = (host, 0).to_socket_addrs().map_err(|error| (Fault::Dns, format!("{host}: {error}")))?;
-    let address =
-        found.find_map(|found| if let IpAddr::V4(address) = found.ip() { Some(address) } else { None });
-    address.ok_or_else(|| (Fault::Dns, format!("{host} has no IPv4 address")))
+fn resolve(host: &str) -> Outcome<IpAddr> {
+    let found = (host, 0).to_socket_addrs().map_err(|error| (Fault::Dns, format!("{host}: {error}")))?;
+    let address = found.map(|found| found.ip()).min_by_key(|it| links::preference(*it));
+    address.ok_or_else(|| (Fault::Dns, format!("{host} has no address")))
 }
 
 fn carriers() -> Outcome {
@@ -93,13 +93,13 @@ fn carriers() -> Outcome {
 }
 
 /// Whether a host answers at all.
-pub(super) fn answers(host: Ipv4Addr) -> bool {
+pub(super) fn answers(host: IpAddr) -> bool {
     let echo =
         |count| icmp::exchange(host, &vec![Echo::default(); count], PACE).is_ok_and(|it| !it.is_empty());
     echo(1) || echo(REPEATS)
 }
 
-fn ping(host: Ipv4Addr, fastest: &mut Option<Duration>) -> Outcome {
+fn ping(host: IpAddr, fastest: &mut Option<Duration>) -> Outcome {
     let answers = icmp::exchange(host, &[Echo::default(); PINGS], PACE).map_err(failed)?;
     let times = || answers.values().map(|answer| answer.took);
     *fastest = times().min();
@@ -108,11 +108,11 @@ fn ping(host: Ipv4Addr, fastest: &mut Option<Duration>) -> Outcome {
     if answers.len() < PINGS { Err((Fault::Loss, text)) } else { Ok(text) }
 }
 
-fn link_to(host: Ipv4Addr) -> Outcome<links::Route> {
+fn link_to(host: IpAddr) -> Outcome<links::Route> {
     links::route(host).ok_or_else(|| failed(ErrorKind::NetworkUnreachable.into()))
 }
 
-fn route(host: Ipv4Addr) -> Outcome {
+fn route(host: IpAddr) -> Outcome {
     let links::Route { link, gateway } = link_to(host)?;
     let echoes: Vec<Echo> = (1..=HOPS_MAX).map(|ttl| Echo { ttl, ..Echo::default() }).collect();
     let answers = icmp::exchange(host, &echoes, PACE).map_err(failed)?;
@@ -128,7 +128,7 @@ fn route(host: Ipv4Addr) -> Outcome {
     if end.is_some() { Ok(text) } else { Err((Fault::NoAnswer, text)) }
 }
 
-fn mtu(host: Ipv4Addr) -> Outcome {
+fn mtu(host: IpAddr) -> Outcome {
     let link = link_to(host)?.link;
     let own = links::number(&link, "mtu").ok_or((Fault::Internal, format!("{link} has no MTU")))? as usize;
     let passes = |bytes| {
@@ -145,7 +145,7 @@ fn largest(most: usize, passes: impl Fn(usize) -> bool) -> Option<usize> {
     if passes(most) {
         return Some(most);
     }
-    let (mut good, mut bad) = (Some(icmp::HEADERS).filter(|bytes| passes(*bytes))?, most);
+    let (mut good, mut bad) = (Some(icmp::headers(Family::V6)).filter(|bytes| passes(*bytes))?, most);
     while bad.saturating_sub(good) > 1 {
         let middle = good.midpoint(bad);
         *(if passes(middle) { &mut good } else { &mut bad }) = middle;
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn the_largest_packet_is_found() {
-        for path in [28, 576, 1450, 8999, 9000] {
+        for path in [48, 576, 1450, 8999, 9000] {
             assert_eq!(largest(9000, |bytes| bytes <= path), Some(path));
         }
         assert_eq!(largest(1500, |_| false), None);

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use node_common::files;
 
-/// The kernel's table of raw sockets. It has a socket's protocol in the place of its port.
-const SOCKETS: &str = "/proc/net/raw";
+/// The kernel's tables of raw sockets. They have a socket's protocol in the place of its port.
+const SOCKETS: [&str; 2] = ["/proc/net/raw", "/proc/net/raw6"];
 const SOCKETS_MAX: u64 = 1 << 20;
 /// Protocol 112.
 const VRRP: &str = ":0070";
@@ -18,7 +18,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn wait() -> bool {
     let started = Instant::now();
     while started.elapsed() < TIMEOUT {
-        if files::read_text(Path::new(SOCKETS), SOCKETS_MAX).is_ok_and(|table| has_vrrp(&table)) {
+        if SOCKETS
+            .iter()
+            .any(|path| files::read_text(Path::new(path), SOCKETS_MAX).is_ok_and(|table| has_vrrp(&table)))
+        {
             return true;
         }
         thread::sleep(INTERVAL);

@@ -1,7 +1,10 @@
 //! keepalived's configuration.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::PathBuf;
+
+use ipnet::IpNet;
+use machine_config::families::{Dual, Family, Ip as _};
 
 use crate::probe::ProbeSpec;
 
@@ -14,9 +17,9 @@ const OPTIONS: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Settings {
-    pub address: Ipv4Addr,
+    pub address: Dual<IpAddr>,
     /// This machine's own address.
-    pub own: Ipv4Addr,
+    pub own: Dual<IpAddr>,
     /// Has the addresses of the machines that share it, one per line.
     pub peers: PathBuf,
     /// The service's own directory.
@@ -52,12 +55,15 @@ pub(super) fn parse(arguments: &[String]) -> Option<Settings> {
 ///
 /// Blocks need a line for each setting: keepalived ignores others without an error.
 pub(super) fn configuration(settings: &Settings, peers: &str, nic: &str) -> String {
-    let Settings { address, own, .. } = settings;
-    let peers: Vec<Ipv4Addr> = peers.lines().filter_map(|line| line.parse().ok()).collect();
+    let (address, own) = (IpNet::from(settings.address.first), &settings.own.first);
+    let peers = peers_of(peers, own.family());
+    // VRRP's messages have one family. The other address moves along without being in them.
+    let excluded =
+        |address| format!("    virtual_ipaddress_excluded {{\n        {address} dev {nic}\n    }}\n");
+    let second = settings.address.second.map(IpNet::from).map(excluded).unwrap_or_default();
     // Machines that take over at the same moment agree sooner with different priorities.
     let priority = PRIORITY.saturating_sub(peers.iter().filter(|peer| *peer < own).count());
-    let [.., router] = address.octets();
-    let router = router.max(1);
+    let router = octets(address.addr()).pop().unwrap_or(1).max(1);
     // Without any peer, keepalived would change to multicast and begin a new election. So the last machine names itself.
     // Others do not, because keepalived logs a warning for each message from itself.
     let itself = peers.is_empty().then_some(own);
@@ -86,15 +92,26 @@ vrrp_instance kubernetes {{
     unicast_peer {{
 {peers}    }}
     virtual_ipaddress {{
-        {address}/32 dev {nic}
+        {address} dev {nic}
     }}
-    track_file {{
+{second}    track_file {{
         health weight 0
     }}
 }}
 ",
         settings.health().display()
     )
+}
+
+pub(super) fn peers_of(text: &str, family: Family) -> Vec<IpAddr> {
+    text.lines().filter_map(|line| line.parse::<Dual<IpAddr>>().ok()?.of(family)).collect()
+}
+
+pub(super) fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().into(),
+        IpAddr::V6(address) => address.octets().into(),
+    }
 }
 
 #[cfg(test)]

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
 use std::thread;
 use std::time::Duration;
 
+use machine_config::families::Dual;
 use node_common::files::{self, FileError};
 use node_common::notify::Notifier;
 use node_sys::process::{Pid, Signal};
@@ -35,7 +36,7 @@ pub enum KeepalivedError {
     #[error(transparent)]
     Address(#[from] AddressError),
     #[error("no network interface has this machine's address {0}")]
-    NoInterface(Ipv4Addr),
+    NoInterface(IpAddr),
     #[error(transparent)]
     File(#[from] FileError),
     #[error("keepalived has ended with {0}")]
@@ -62,24 +63,29 @@ pub(super) fn run(settings: &Settings) -> Result<(), KeepalivedError> {
     })
 }
 
-async fn remove(netlink: &Handle, address: Ipv4Addr) -> Result<(), AddressError> {
-    if address::remove(netlink, address).await? {
-        tracing::warn!(%address, "removed the address that keepalived has left behind");
+async fn remove(netlink: &Handle, addresses: Dual<IpAddr>) -> Result<(), AddressError> {
+    for address in addresses.iter() {
+        if address::remove(netlink, address).await? {
+            tracing::warn!(%address, "removed the address that keepalived has left behind");
+        }
     }
     Ok(())
 }
 
 async fn serve(settings: &Settings, netlink: &Handle) -> Result<(), KeepalivedError> {
-    let own = settings.own;
+    let own = settings.own.first;
     let nic = address::interface(netlink, own).await?.ok_or(KeepalivedError::NoInterface(own))?;
     configure(settings, &nic)?;
     fs::write(settings.health(), "0").map_err(io("writing the machine's health"))?;
     let watched = settings.clone();
     thread::spawn(move || watch(&watched));
-    let shared = settings.clone();
-    thread::spawn(move || {
-        tickle::serve(&shared).inspect_err(|error| tracing::warn!(%error, "sharing connections"))
-    });
+    for (address, own) in settings.address.iter().zip(settings.own.iter()) {
+        let peers = settings.peers.clone();
+        thread::spawn(move || {
+            tickle::serve(address, own, &peers)
+                .inspect_err(|error| tracing::warn!(%error, "sharing connections"))
+        });
+    }
     // Before keepalived has the address.
     let mut stop = signal(SignalKind::terminate()).map_err(io("listening for SIGTERM"))?;
     let mut reload = signal(SignalKind::hangup()).map_err(io("listening for SIGHUP"))?;

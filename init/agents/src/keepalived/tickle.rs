@@ -5,14 +5,15 @@
 //! answers with the right numbers, and this machine's kernel resets the connection, because it does not know it.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use machine_config::families::Ip as _;
 use node_common::files;
 
-use super::settings::{PEERS_MAX, Settings};
+use super::settings::{PEERS_MAX, octets, peers_of};
 
 pub(crate) const PORT: u16 = 7444;
 const POLL: Duration = Duration::from_millis(250);
@@ -20,8 +21,10 @@ const SHARE_EVERY: Duration = Duration::from_secs(1);
 /// Longer than a takeover. Tickles are repeated until then, because the first may overtake the announcement of the address.
 const REMEMBERED: Duration = Duration::from_secs(6);
 const CONNECTIONS_MAX: usize = 16_384;
-const ENTRY_BYTES: usize = 8;
-const DATAGRAM_BYTES: usize = 128 * ENTRY_BYTES;
+/// Holds whole entries of either family.
+const DATAGRAM_BYTES: usize = 1000;
+/// Earlier releases send this much.
+const RECEIVED_MAX: usize = 1024;
 const ESTABLISHED: &str = "01";
 const TCP: u8 = 6;
 
@@ -29,92 +32,93 @@ const TCP: u8 = 6;
 struct Connection {
     /// Of the VIP.
     port: u16,
-    client: SocketAddrV4,
+    client: SocketAddr,
 }
 
-pub(super) fn serve(settings: &Settings) -> io::Result<()> {
-    let socket = UdpSocket::bind((settings.own, PORT))?;
+pub(super) fn serve(address: IpAddr, own: IpAddr, file: &Path) -> io::Result<()> {
+    let peers = || peers_of(&files::read_text(file, PEERS_MAX).unwrap_or_default(), own.family());
+    let socket = UdpSocket::bind((own, PORT))?;
     let (mut known, mut next) = (BTreeMap::<Connection, Instant>::new(), Instant::now());
     socket.set_read_timeout(Some(POLL))?;
     loop {
-        let mut buffer = [0; DATAGRAM_BYTES];
+        let mut buffer = [0; RECEIVED_MAX];
         if let Ok((length, from)) = socket.recv_from(&mut buffer)
-            && peers(&settings.peers).any(|peer| IpAddr::V4(peer) == from.ip())
+            && peers().contains(&from.ip())
         {
-            let (entries, _) = buffer.get(..length).unwrap_or_default().as_chunks();
+            let entries = buffer.get(..length).unwrap_or_default().chunks_exact(4 + octets(own).len());
             let room = CONNECTIONS_MAX.saturating_sub(known.len());
-            known.extend(entries.iter().take(room).map(|entry| (Connection::decode(*entry), Instant::now())));
+            known.extend(entries.take(room).filter_map(Connection::decode).map(|it| (it, Instant::now())));
         }
         if Instant::now() < next {
             continue;
         }
         known.retain(|_, seen| seen.elapsed() < REMEMBERED);
         // Only the owner can bind to the address.
-        let Ok(raw) = node_sys::tcp::open_raw(settings.address) else {
+        let Ok(raw) = node_sys::tcp::open_raw(address) else {
             next = Instant::now() + POLL;
             continue;
         };
         next = Instant::now() + SHARE_EVERY;
         // Clients and peers may be gone. A lost packet only leaves a client to its own timeout.
         for connection in known.keys() {
-            for tickle in connection.tickles(settings.address) {
-                let _ = raw.send_to(&tickle, (*connection.client.ip(), 0));
+            for tickle in connection.tickles(address) {
+                let _ = raw.send_to(&tickle, (connection.client.ip(), 0));
             }
         }
         let tables =
             ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
-        let own = tables.iter().flat_map(|table| established(table, settings.address));
+        let own = tables.iter().flat_map(|table| established(table, address));
         let bytes: Vec<u8> = own.take(CONNECTIONS_MAX).flat_map(Connection::encode).collect();
-        for peer in peers(&settings.peers) {
+        for peer in peers() {
             bytes.chunks(DATAGRAM_BYTES).for_each(|datagram| drop(socket.send_to(datagram, (peer, PORT))));
         }
     }
 }
 
-fn peers(file: &Path) -> impl Iterator<Item = Ipv4Addr> + use<> {
-    let text = files::read_text(file, PEERS_MAX).unwrap_or_default();
-    text.lines().filter_map(|line| line.parse().ok()).collect::<Vec<_>>().into_iter()
-}
-
-fn established(table: &str, address: Ipv4Addr) -> impl Iterator<Item = Connection> {
+fn established(table: &str, address: IpAddr) -> impl Iterator<Item = Connection> {
     table.lines().filter_map(move |line| {
         let mut words = line.split_whitespace().skip(1);
         let (local, client) = (endpoint(words.next()?)?, endpoint(words.next()?)?);
-        let is_wanted = words.next()? == ESTABLISHED && *local.ip() == address && *client.ip() != address;
+        let is_wanted = words.next()? == ESTABLISHED && local.ip() == address && client.ip() != address;
         is_wanted.then_some(Connection { port: local.port(), client })
     })
 }
 
 /// The kernel prints addresses as words in the CPU's byte order. Go's servers have IPv4 clients on sockets for IPv6.
-fn endpoint(text: &str) -> Option<SocketAddrV4> {
+fn endpoint(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.split_once(':')?;
     let word = |at: usize| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
     let bytes = (0..address.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
-    let address = match <[u8; 16]>::try_from(bytes.as_slice()) {
-        Ok(long) => Ipv6Addr::from(long).to_ipv4_mapped()?,
-        Err(_) => <[u8; 4]>::try_from(bytes).ok()?.into(),
-    };
-    Some(SocketAddrV4::new(address, u16::from_str_radix(port, 16).ok()?))
+    Some(SocketAddr::new(from_octets(&bytes)?, u16::from_str_radix(port, 16).ok()?))
+}
+
+fn from_octets(bytes: &[u8]) -> Option<IpAddr> {
+    match <[u8; 16]>::try_from(bytes) {
+        Ok(long) => Some(IpAddr::from(long).to_canonical()),
+        Err(_) => Some(<[u8; 4]>::try_from(bytes).ok()?.into()),
+    }
 }
 
 impl Connection {
     fn encode(self) -> Vec<u8> {
-        [&self.port.to_be_bytes()[..], &self.client.port().to_be_bytes(), &self.client.ip().octets()].concat()
+        [&self.port.to_be_bytes()[..], &self.client.port().to_be_bytes(), &octets(self.client.ip())].concat()
     }
 
-    fn decode([own_high, own_low, high, low, address @ ..]: [u8; ENTRY_BYTES]) -> Self {
-        let client = SocketAddrV4::new(address.into(), u16::from_be_bytes([high, low]));
-        Self { port: u16::from_be_bytes([own_high, own_low]), client }
+    fn decode(entry: &[u8]) -> Option<Self> {
+        let (&[own_high, own_low, high, low], address) = entry.split_first_chunk()?;
+        let client = SocketAddr::new(from_octets(address)?, u16::from_be_bytes([high, low]));
+        Some(Self { port: u16::from_be_bytes([own_high, own_low]), client })
     }
 
     /// Firewalls let only old numbers pass. One of two opposite numbers is old, for the sequence and for the acknowledgement.
-    fn tickles(self, address: Ipv4Addr) -> [Vec<u8>; 4] {
+    fn tickles(self, address: IpAddr) -> [Vec<u8>; 4] {
         [(0, 0), (0, 0x80), (0x80, 0), (0x80, 0x80)].map(|(sequence, acknowledged)| {
             let ports = [self.port, self.client.port()].map(u16::to_be_bytes).concat();
             // A header of five words, the flag ACK, and a window.
             let header = [&ports[..], &[sequence, 0, 0, 0, acknowledged, 0, 0, 0, 0x50, 0x10, 4, 0]].concat();
+            // The pseudo header of IPv6 has another layout, but the same sum.
             let covered =
-                [&address.octets()[..], &self.client.ip().octets(), &[0, TCP, 0, 20], &header].concat();
+                [&octets(address)[..], &octets(self.client.ip()), &[0, TCP, 0, 20], &header].concat();
             [&header[..], &checksum(&covered), &[0, 0]].concat()
         })
     }
@@ -129,13 +133,13 @@ fn checksum(bytes: &[u8]) -> [u8; 2] {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, TcpStream};
+    use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
     use super::*;
 
     #[test]
     fn the_kernels_tables_have_the_clients_of_an_address() {
-        let address = Ipv4Addr::new(127, 0, 0, 77);
+        let address = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 77));
         let listener = TcpListener::bind((address, 0)).unwrap();
         let server = listener.local_addr().unwrap();
         let stream = TcpStream::connect(server).unwrap();
@@ -143,9 +147,9 @@ mod tests {
         let expected = Connection { port: server.port(), client };
         let _accepted = listener.accept().unwrap();
         assert!(established(&fs::read_to_string("/proc/net/tcp").unwrap(), address).any(|it| it == expected));
-        assert_eq!(Connection::decode(expected.encode().try_into().unwrap()), expected);
+        assert_eq!(Connection::decode(&expected.encode()), Some(expected));
         assert_eq!(endpoint("0000000000000000FFFF000064004D0A:192B"), "10.77.0.100:6443".parse().ok());
-        assert_eq!(endpoint("00000000000000000000000001000000:192B"), None);
+        assert_eq!(endpoint("00000000000000000000000001000000:192B"), "[::1]:6443".parse().ok());
     }
 
     #[test]

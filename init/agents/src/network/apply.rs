@@ -1,14 +1,14 @@
 //! Configures links, addresses and routes by netlink. Other addresses, such as virtual IPs, are kept.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use futures_util::TryStreamExt;
-use rtnetlink::packet_route::AddressFamily;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
+use ipnet::IpNet;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use rtnetlink::packet_route::route::{RouteMessage, RouteScope};
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
 
-use super::plan::{DEFAULT_ROUTE, Plan, Route};
+use super::plan::{Plan, Route};
 
 /// The kernel always gives it this index.
 const LOOPBACK: u32 = 1;
@@ -65,7 +65,11 @@ impl Links {
         let missing = self.find(index, plan).await?.is_none();
         if missing {
             let address = plan.address;
-            let add = self.handle.address().add(index, address.addr().into(), address.prefix_len()).replace();
+            let mut add = self.handle.address().add(index, address.addr(), address.prefix_len()).replace();
+            if address.addr().is_ipv6() {
+                // Services could not bind to the address while the kernel looks for a duplicate.
+                add.message_mut().header.flags |= AddressHeaderFlags::Nodad;
+            }
             add.execute()
                 .await
                 .map_err(|source| LinkError { doing: format!("adding address {address}"), source })?;
@@ -85,33 +89,34 @@ impl Links {
     }
 
     async fn route(&self, index: u32, plan: &Plan, route: Route) -> Result<(), LinkError> {
-        self.handle
-            .route()
-            .add(route_message(index, plan, route))
-            .replace()
-            .execute()
-            .await
-            .map_err(|source| LinkError { doing: format!("adding the route {route}"), source })
+        let failed = |source| LinkError { doing: format!("adding the route {route}"), source };
+        let message =
+            route_message(index, plan, route).ok_or_else(|| failed(rtnetlink::Error::RequestFailed))?;
+        self.handle.route().add(message).replace().execute().await.map_err(failed)
     }
 
     /// Removes the addresses and routes of `old` that `new` lacks. Both have the indexes of interfaces.
     pub(super) async fn withdraw(&self, old: &[(u32, Plan)], new: &[(u32, Plan)]) {
         for (index, plan) in old {
             let kept = new.iter().find(|(other, new)| other == index && new.address == plan.address);
-            let Some((_, kept)) = kept else {
-                if let Err(error) = self.remove(*index, plan).await {
-                    tracing::warn!(%error, "an old address stays until the next boot");
+            // IPv6 routes outlive their address.
+            for route in
+                plan.routes.iter().filter(|route| kept.is_none_or(|(_, kept)| !kept.routes.contains(route)))
+            {
+                if let Some(message) = route_message(*index, plan, *route) {
+                    // The kernel may have refused the route in the first place.
+                    let _ = self.handle.route().del(message).execute().await;
                 }
-                continue;
-            };
-            for route in plan.routes.iter().filter(|route| !kept.routes.contains(route)) {
-                // The kernel may have refused the route in the first place.
-                let _ = self.handle.route().del(route_message(*index, plan, *route)).execute().await;
+            }
+            if kept.is_none()
+                && let Err(error) = self.remove(*index, plan).await
+            {
+                tracing::warn!(%error, "an old address stays until the next boot");
             }
         }
     }
 
-    /// Removes an address. The kernel then removes its routes.
+    /// Removes an address. The kernel then removes its IPv4 routes.
     pub(crate) async fn remove(&self, index: u32, plan: &Plan) -> Result<(), LinkError> {
         let Some(found) = self.find(index, plan).await? else { return Ok(()) };
         let doing = || format!("removing address {}", plan.address);
@@ -120,39 +125,39 @@ impl Links {
     }
 
     async fn find(&self, index: u32, plan: &Plan) -> Result<Option<AddressMessage>, LinkError> {
-        let mut addresses = self.handle.address().get().set_link_index_filter(index).execute();
-        let doing = || format!("listing the addresses of interface {index}");
-        while let Some(found) =
-            addresses.try_next().await.map_err(|source| LinkError { doing: doing(), source })?
-        {
-            if is(&found, plan) {
-                return Ok(Some(found));
-            }
-        }
-        Ok(None)
+        Ok(self.list(index).await?.into_iter().find(|found| address_of(found) == Some(plan.address)))
+    }
+
+    pub(super) async fn addresses(&self, index: u32) -> Result<Vec<IpNet>, LinkError> {
+        Ok(self.list(index).await?.iter().filter_map(address_of).collect())
+    }
+
+    async fn list(&self, index: u32) -> Result<Vec<AddressMessage>, LinkError> {
+        let addresses = self.handle.address().get().set_link_index_filter(index).execute();
+        let doing = format!("listing the addresses of interface {index}");
+        addresses.try_collect().await.map_err(|source| LinkError { doing, source })
     }
 }
 
-fn is(found: &AddressMessage, plan: &Plan) -> bool {
-    found.header.family == AddressFamily::Inet
-        && found.header.prefix_len == plan.address.prefix_len()
-        && found
-            .attributes
-            .iter()
-            .any(|attribute| *attribute == AddressAttribute::Local(plan.address.addr().into()))
+fn address_of(found: &AddressMessage) -> Option<IpNet> {
+    found.attributes.iter().find_map(|attribute| match attribute {
+        AddressAttribute::Address(address) => IpNet::new(*address, found.header.prefix_len).ok(),
+        _ => None,
+    })
 }
 
-fn route_message(index: u32, plan: &Plan, route: Route) -> RouteMessage {
+/// None if the route mixes IPv4 and IPv6.
+fn route_message(index: u32, plan: &Plan, route: Route) -> Option<RouteMessage> {
     let mut message =
-        RouteMessageBuilder::<Ipv4Addr>::new().output_interface(index).pref_source(plan.address.addr());
-    if route.to != DEFAULT_ROUTE {
-        message = message.destination_prefix(route.to.network(), route.to.prefix_len());
+        RouteMessageBuilder::<IpAddr>::new().output_interface(index).pref_source(plan.address.addr()).ok()?;
+    if route.to.prefix_len() > 0 {
+        message = message.destination_prefix(route.to.network(), route.to.prefix_len()).ok()?;
     }
     message = match route.via {
         // Some DHCP servers give a gateway outside the subnet.
-        Some(via) if !plan.address.contains(&via) => message.gateway(via).onlink(),
-        Some(via) => message.gateway(via),
+        Some(via) if via.is_ipv4() && !plan.address.contains(&via) => message.gateway(via).ok()?.onlink(),
+        Some(via) => message.gateway(via).ok()?,
         None => message.scope(RouteScope::Link),
     };
-    message.build()
+    Some(message.build())
 }

@@ -1,7 +1,7 @@
 //! Contents of hostname, hosts and resolv.conf.
 
 use std::fmt::Write;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use machine_config::PlainConfig;
 use machine_config::system::HostName;
@@ -9,7 +9,7 @@ use machine_config::system::HostName;
 /// The limit of glibc and musl.
 const RESOLVERS_MAX: usize = 3;
 
-pub(super) fn files(config: &PlainConfig, resolvers: &[Ipv4Addr]) -> [(&'static str, String); 3] {
+pub(super) fn files(config: &PlainConfig, resolvers: &[IpAddr]) -> [(&'static str, String); 3] {
     [
         ("hostname", format!("{}\n", config.header.machine)),
         ("hosts", hosts(config)),
@@ -22,7 +22,7 @@ fn hosts(config: &PlainConfig) -> String {
     let mut text = "127.0.0.1 localhost\n::1 localhost\n".to_owned();
     for machine in &config.cluster.machines {
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "{} {}", machine.address, machine.name);
+        let _ = writeln!(text, "{} {}", machine.address.first, machine.name);
     }
     for (address, names) in &config.system.hosts {
         let names: Vec<&str> = names.iter().map(HostName::as_str).collect();
@@ -32,7 +32,7 @@ fn hosts(config: &PlainConfig) -> String {
 }
 
 /// Without loopback addresses, because the kubelet passes this file to pods.
-fn resolv_conf(resolvers: &[Ipv4Addr]) -> String {
+fn resolv_conf(resolvers: &[IpAddr]) -> String {
     let mut text = String::new();
     for resolver in resolvers.iter().filter(|resolver| !resolver.is_loopback()).take(RESOLVERS_MAX) {
         let _ = writeln!(text, "nameserver {resolver}");
@@ -42,6 +42,7 @@ fn resolv_conf(resolvers: &[Ipv4Addr]) -> String {
 
 #[cfg(test)]
 mod tests {
+
     use machine_config::Part;
 
     use super::*;
@@ -61,7 +62,7 @@ mod tests {
     #[test]
     fn resolv_conf_has_three_resolvers_and_no_loopback_address() {
         let resolvers =
-            [[127, 0, 0, 53], [1, 0, 0, 1], [1, 0, 0, 2], [1, 0, 0, 3], [1, 0, 0, 4]].map(Ipv4Addr::from);
+            [[127, 0, 0, 53], [1, 0, 0, 1], [1, 0, 0, 2], [1, 0, 0, 3], [1, 0, 0, 4]].map(IpAddr::from);
         let [_, _, (_, text)] = files(&config(Part::Worker).plain(), &resolvers);
         assert_eq!(text, "nameserver 1.0.0.1\nnameserver 1.0.0.2\nnameserver 1.0.0.3\n");
     }

@@ -3,8 +3,10 @@
 pub(crate) mod apply;
 pub(crate) mod boot_nic;
 pub mod dhcp;
+mod dhcpv6;
 mod etc;
 pub(crate) mod interfaces;
+mod ipv6;
 pub(crate) mod layout;
 pub mod lease;
 pub(crate) mod nic;

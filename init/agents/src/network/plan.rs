@@ -1,11 +1,12 @@
 //! Computes the NIC's settings from the config and the DHCP lease. A lease with another address than the
 //! configured one is refused, because certificates and other machines use the configured one.
 
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv4Net};
-use machine_config::link::{self, ExtraNetwork};
+use machine_config::families::{Family, Ip as _};
+use machine_config::link::ExtraNetwork;
+pub use machine_config::link::Route;
 use machine_config::machine::{Addressing, Network};
 use serde::{Deserialize, Serialize};
 
@@ -13,35 +14,19 @@ use super::lease::Lease;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    pub address: Ipv4Net,
+    pub address: IpNet,
     pub routes: Vec<Route>,
     pub mtu: Option<u32>,
-    pub resolvers: Vec<Ipv4Addr>,
-    pub time_servers: Vec<Ipv4Addr>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Route {
-    pub to: Ipv4Net,
-    /// None if the destination is on the link.
-    pub via: Option<Ipv4Addr>,
-}
-
-impl fmt::Display for Route {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.via {
-            Some(via) => write!(f, "{} via {via}", self.to),
-            None => write!(f, "{}", self.to),
-        }
-    }
+    pub resolvers: Vec<IpAddr>,
+    pub time_servers: Vec<IpAddr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     #[error("DHCP assigned {given}, but the machine config has {configured}: reserve that address")]
-    OtherAddress { given: Ipv4Addr, configured: Ipv4Addr },
+    OtherAddress { given: Ipv4Addr, configured: IpAddr },
     #[error("the static address {subnet} differs from the configured address {configured}")]
-    OtherSubnet { subnet: Ipv4Net, configured: Ipv4Addr },
+    OtherSubnet { subnet: Ipv4Net, configured: IpAddr },
     #[error("DHCP assigned {0} with an invalid subnet mask")]
     Mask(Ipv4Addr),
     #[error(
@@ -50,53 +35,69 @@ pub enum PlanError {
     OutsidePool(Ipv4Addr),
 }
 
-pub const DEFAULT_ROUTE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0);
+pub const DEFAULT_ROUTE: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0));
 /// The minimum of RFC 791.
 const MTU_MIN: u16 = 576;
 
-fn default_route(via: Ipv4Addr) -> Route {
-    Route { to: DEFAULT_ROUTE, via: Some(via) }
+fn default_route(via: impl Into<IpAddr>) -> Route {
+    let via = via.into();
+    Route { to: IpNet::new_assert(via.family().unspecified(), 0), via: Some(via) }
 }
 
-fn routes(configured: &[link::Route]) -> impl Iterator<Item = Route> {
-    configured.iter().filter_map(|route| match (route.to, route.via) {
-        (IpNet::V4(to), None) => Some(Route { to, via: None }),
-        (IpNet::V4(to), Some(IpAddr::V4(via))) => Some(Route { to, via: Some(via) }),
-        _ => None,
-    })
+fn routes(configured: &[Route], family: Family) -> impl Iterator<Item = Route> {
+    configured.iter().copied().filter(move |route| route.to.family() == family)
 }
 
-/// None for an IPv6 network.
-pub(super) fn extra(network: &ExtraNetwork) -> Option<Plan> {
-    let IpNet::V4(address) = network.address else { return None };
-    let routes = routes(&network.routes).collect();
-    Some(Plan { address, routes, mtu: None, resolvers: Vec::new(), time_servers: Vec::new() })
+pub(super) fn extra(network: &ExtraNetwork) -> Vec<Plan> {
+    let plan = |address: IpNet| {
+        let routes = routes(&network.routes, address.family()).collect();
+        Plan { address, routes, mtu: None, resolvers: Vec::new(), time_servers: Vec::new() }
+    };
+    network.address.iter().map(plan).collect()
 }
 
-/// None if the config uses DHCP.
-pub fn fixed(network: &Network) -> Option<Result<Plan, PlanError>> {
-    let Addressing::Static { subnet, gateway } = network.addressing else { return None };
-    if subnet.addr() != network.address {
-        return Some(Err(PlanError::OtherSubnet { subnet, configured: network.address }));
-    }
-    Some(Ok(Plan {
-        address: subnet,
-        routes: gateway.map(default_route).into_iter().chain(routes(&network.routes)).collect(),
+fn configured(network: &Network, address: IpNet, gateway: Option<IpAddr>) -> Plan {
+    Plan {
+        address,
+        routes: gateway
+            .map(default_route)
+            .into_iter()
+            .chain(routes(&network.routes, address.family()))
+            .collect(),
         mtu: None,
         resolvers: network.resolvers.clone(),
         time_servers: network.time_servers.clone(),
-    }))
+    }
+}
+
+/// None if the machine has no IPv6.
+pub(super) fn ipv6(network: &Network) -> Option<Plan> {
+    let (address, settings) = network.address.of(Family::V6).zip(network.ipv6)?;
+    Some(configured(network, IpNet::new(address, settings.prefix_length).ok()?, settings.gateway))
+}
+
+/// For the machine's first family. None if the config uses DHCP for IPv4.
+pub fn fixed(network: &Network) -> Option<Result<Plan, PlanError>> {
+    match network.addressing {
+        Addressing::Dhcp {} => None,
+        Addressing::None {} => ipv6(network).map(Ok),
+        Addressing::Static { subnet, .. } if subnet.addr() != network.address.first => {
+            Some(Err(PlanError::OtherSubnet { subnet, configured: network.address.first }))
+        }
+        Addressing::Static { subnet, gateway } => {
+            Some(Ok(configured(network, subnet.into(), gateway.map(IpAddr::V4))))
+        }
+    }
 }
 
 pub fn leased(network: &Network, lease: &Lease) -> Result<Plan, PlanError> {
-    if lease.address != network.address {
-        return Err(PlanError::OtherAddress { given: lease.address, configured: network.address });
+    if lease.address != network.address.first {
+        return Err(PlanError::OtherAddress { given: lease.address, configured: network.address.first });
     }
     let mut plan = temporary(lease)?;
-    plan.routes.retain(|leased| routes(&network.routes).all(|own| own.to != leased.to));
-    plan.routes.extend(routes(&network.routes));
-    let or_leased =
-        |own: &[Ipv4Addr], leased: Vec<Ipv4Addr>| if own.is_empty() { leased } else { own.to_vec() };
+    plan.routes.retain(|leased| network.routes.iter().all(|own| own.to != leased.to));
+    plan.routes.extend(routes(&network.routes, Family::V4));
+    let or_leased = |own: &[IpAddr], leased: Vec<IpAddr>| if own.is_empty() { leased } else { own.to_vec() };
     Ok(Plan {
         resolvers: or_leased(&network.resolvers, plan.resolvers),
         time_servers: or_leased(&network.time_servers, plan.time_servers),
@@ -116,11 +117,11 @@ pub fn temporary(lease: &Lease) -> Result<Plan, PlanError> {
         None => lease.gateways.first().copied().map(default_route).into_iter().collect(),
     };
     Ok(Plan {
-        address,
+        address: address.into(),
         routes,
         mtu: lease.mtu.filter(|mtu| *mtu >= MTU_MIN).map(u32::from),
-        resolvers: lease.resolvers.clone(),
-        time_servers: lease.time_servers.clone(),
+        resolvers: lease.resolvers.iter().copied().map(IpAddr::V4).collect(),
+        time_servers: lease.time_servers.iter().copied().map(IpAddr::V4).collect(),
     })
 }
 
@@ -152,6 +153,7 @@ mod tests {
     fn dhcp() -> Network {
         Network {
             addressing: Addressing::Dhcp {},
+            ipv6: None,
             resolvers: vec![],
             time_servers: vec![],
             ..config(Part::Worker).network
@@ -162,14 +164,14 @@ mod tests {
     fn a_static_config_needs_no_lease() {
         let plan = fixed(&config(Part::Worker).network).unwrap().unwrap();
         assert_eq!(plan.address.to_string(), "10.77.0.21/24");
-        assert_eq!(plan.routes, [default_route([10, 77, 0, 1].into())]);
+        assert_eq!(plan.routes, [default_route([10, 77, 0, 1])]);
         assert!(fixed(&dhcp()).is_none());
     }
 
     #[test]
     fn the_subnet_must_contain_the_address() {
         let mut network = config(Part::Worker).network;
-        network.address = [10, 77, 0, 22].into();
+        network.address = IpAddr::from([10, 77, 0, 22]).into();
         assert!(matches!(fixed(&network), Some(Err(PlanError::OtherSubnet { .. }))));
     }
 
@@ -177,7 +179,7 @@ mod tests {
     fn a_lease_with_the_configured_address_is_used() {
         let plan = leased(&dhcp(), &lease()).unwrap();
         assert_eq!(plan.address.to_string(), "10.77.0.21/24");
-        assert_eq!(plan.routes, [default_route([10, 77, 0, 1].into())]);
+        assert_eq!(plan.routes, [default_route([10, 77, 0, 1])]);
         assert_eq!(plan.resolvers, [Ipv4Addr::new(9, 9, 9, 9)]);
         assert_eq!(plan.mtu, Some(9000));
     }

@@ -140,7 +140,9 @@ impl Search {
         let names = || self.clients.iter().map(|client| client.nic().name.as_str()).collect::<Vec<_>>();
         match (found, self.offered, self.wanted) {
             (Err(error), ..) => error.into(),
-            (Ok(_), Some(given), Some(configured)) => PlanError::OtherAddress { given, configured }.into(),
+            (Ok(_), Some(given), Some(configured)) => {
+                PlanError::OtherAddress { given, configured: configured.into() }.into()
+            }
             (Ok(found), ..) if self.clients.is_empty() => NoNic::NoCarrier(found).into(),
             _ => Problem::NoServer(names().join(", ")),
         }

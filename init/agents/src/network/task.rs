@@ -1,24 +1,28 @@
 //! Applies the configuration and keeps it. Errors are reported and retried.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use machine_config::PlainConfig;
+use machine_config::families::{Family, Ip as _};
+use machine_config::pool::Pool;
 use node_api::reply;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::apply::{LinkError, Links};
 use super::dhcp::{Dhcp, Event};
+use super::dhcpv6::Dhcpv6;
 use super::layout::{Layout, Networks, Step};
 use super::lease::Lease;
 use super::nic::{Hints, Nic, candidates, choose};
-use super::plan::{Plan, PlanError, extra, fixed, leased};
+use super::plan::{self, Plan, PlanError, extra, fixed, leased};
 use super::record::Record;
 use super::search::Search;
-use super::{NET_CLASS, boot_nic, etc, interfaces, observe, offload};
+use super::{NET_CLASS, boot_nic, etc, interfaces, ipv6, observe, offload};
 use crate::clock;
 use crate::machine::{self, MachineError};
 use node_common::files::{self, FileError};
@@ -84,6 +88,8 @@ struct Agent {
     notifier: Notifier,
 }
 
+type LeaseProblem = watch::Receiver<Option<String>>;
+
 /// How the machine reaches its network.
 struct Connection {
     /// The only NIC, or the first one of a bond.
@@ -99,7 +105,7 @@ impl Agent {
         self.links.loopback().await?;
         loop {
             let hints = self.hints();
-            let connection = match fixed(&self.config.network) {
+            let mut connection = match fixed(&self.config.network) {
                 Some(Ok(plan)) => Connection { nic: self.nic(hints).await?, plan, dhcp: None },
                 Some(Err(error)) => loop {
                     // Only a reboot with another config helps.
@@ -108,7 +114,11 @@ impl Agent {
                 },
                 None => self.lease(hints).await?,
             };
-            self.keep(connection).await?;
+            let dhcpv6 = self.join_ipv6(&connection.nic).await?;
+            if let Some(Ok(plan)) = fixed(&self.config.network) {
+                connection.plan = plan;
+            }
+            self.keep(connection, dhcpv6).await?;
         }
     }
 
@@ -157,7 +167,10 @@ impl Agent {
     }
 
     async fn lease(&mut self, hints: Hints) -> Result<Connection, NetworkAgentError> {
-        let wanted = Some(self.config.network.address).filter(|address| !address.is_unspecified());
+        let wanted = match self.config.network.address.first {
+            IpAddr::V4(address) if !address.is_unspecified() => Some(address),
+            _ => None,
+        };
         let name = self.config.header.machine.clone();
         let mut search = Search::new(hints, Some(name.as_str()), wanted);
         let mut nic = None;
@@ -194,20 +207,52 @@ impl Agent {
 
     /// A member of a pool keeps its first address in the pool's subnets until the next boot.
     fn adopt(&mut self, given: Ipv4Addr) -> Result<Result<(), PlanError>, FileError> {
-        let PlainConfig { header, network, cluster, .. } = &mut self.config;
-        if let Some(pool) = cluster
-            .pools
-            .iter()
-            .find(|pool| header.pool.as_ref() == Some(&pool.name))
-            .filter(|_| network.address.is_unspecified())
-        {
-            if !pool.has_address(given) {
+        if let Some(pool) = self.pool().filter(|_| self.config.network.address.first.is_unspecified()) {
+            if !pool.has_address(given.into()) {
                 return Ok(Err(PlanError::OutsidePool(given)));
             }
-            files::replace(Path::new(paths::MEMBER_ADDRESS), given.to_string().as_bytes(), 0o644)?;
-            machine::add_leased_address(header, network, cluster);
+            self.remember(given.into())?;
         }
         Ok(Ok(()))
+    }
+
+    fn pool(&self) -> Option<&Pool> {
+        self.config.cluster.pools.iter().find(|pool| self.config.header.pool.as_ref() == Some(&pool.name))
+    }
+
+    fn remember(&mut self, given: IpAddr) -> Result<(), FileError> {
+        let PlainConfig { header, network, cluster, .. } = &mut self.config;
+        let all = network.address.map(|own| if own.family() == given.family() { given } else { own });
+        files::replace(Path::new(paths::MEMBER_ADDRESS), all.joined().as_bytes(), 0o644)?;
+        machine::add_leased_address(header, network, cluster);
+        Ok(())
+    }
+
+    /// Waits for the IPv6 address of a pool's member. Returns the problem of its lease, if it has one of DHCPv6.
+    async fn join_ipv6(&mut self, nic: &Nic) -> Result<Option<LeaseProblem>, FileError> {
+        while let (Some(pool), Some(IpAddr::V6(own))) =
+            (self.pool().cloned(), self.config.network.address.of(Family::V6))
+        {
+            let layout = self.layout(nic);
+            self.arrange(&layout.steps).await?;
+            let main =
+                layout.main().ok().and_then(|name| interfaces::find(&name)).unwrap_or_else(|| nic.clone());
+            if !own.is_unspecified() {
+                return Ok((!ipv6::is_by_slaac(own.into(), &main)).then(|| Dhcpv6::on(&main).keep(own)));
+            }
+            let attempt = async {
+                ipv6::follow_routers(&main, &self.config)?;
+                ipv6::find_address(&self.links, &main, &pool).await
+            };
+            match attempt.await {
+                Ok(given) => self.remember(given)?,
+                Err(problem) => {
+                    self.notifier.problem(&problem);
+                    sleep(CARRIER_INTERVAL).await;
+                }
+            }
+        }
+        Ok(None)
     }
 
     fn explain(&self, error: &PlanError) -> String {
@@ -220,7 +265,11 @@ impl Agent {
     }
 
     /// Restores the address, extends the lease, and reports problems. Returns when the NIC has disappeared.
-    async fn keep(&mut self, connection: Connection) -> Result<(), NetworkAgentError> {
+    async fn keep(
+        &mut self,
+        connection: Connection,
+        dhcpv6: Option<LeaseProblem>,
+    ) -> Result<(), NetworkAgentError> {
         let Connection { nic, mut plan, mut dhcp } = connection;
         let mut refused = self.configure(&nic, &plan).await?;
         let mut lease_problem = None;
@@ -243,8 +292,11 @@ impl Agent {
             // A link needs some seconds after it was brought up.
             let unplugged = unplugged.iter().filter(|_| had_carrier.elapsed() >= CARRIER_INTERVAL);
             let carriers = unplugged.map(|nic| format!("{nic} has no carrier: check its cable and switch"));
-            let problems: Vec<String> =
-                carriers.chain(refused.clone()).chain(lease_problem.clone()).collect();
+            let problems: Vec<String> = carriers
+                .chain(refused.clone())
+                .chain(lease_problem.clone())
+                .chain(dhcpv6.as_ref().and_then(|problem| problem.borrow().clone()))
+                .collect();
             // All problems are shown at once, as long as they exist.
             match problems.is_empty() {
                 true => self.notifier.solved(&format!(
@@ -337,13 +389,23 @@ impl Agent {
     async fn apply(&mut self, layout: &Layout, own: &Plan) -> Result<Result<Vec<String>, String>, FileError> {
         let mut problems = self.arrange(&layout.steps).await?;
         problems.extend(offload::avoid_defects(&observe::nics(Path::new(NET_CLASS))));
-        let wanted = [Some(own.clone())].into_iter().chain(self.config.network.extra.iter().map(extra));
+        let second = plan::ipv6(&self.config.network).filter(|_| own.address.addr().is_ipv4());
+        let main: Vec<Plan> = [own.clone()].into_iter().chain(second).collect();
+        let has_or_had_ipv6 = main
+            .iter()
+            .chain(self.record.plans.iter().map(|(_, plan)| plan))
+            .any(|plan| plan.address.addr().is_ipv6());
+        if has_or_had_ipv6 && let Some(nic) = layout.main().ok().and_then(|name| interfaces::find(&name)) {
+            problems.extend(ipv6::follow_routers(&nic, &self.config).err());
+        }
+        let wanted = [main].into_iter().chain(self.config.network.extra.iter().map(extra));
         let (mut plans, mut names) = (Vec::new(), Vec::new());
-        for (plan, interface) in wanted.zip(&layout.interfaces) {
+        for (families, interface) in wanted.zip(&layout.interfaces) {
             problems.extend(interface.as_ref().err().map(ToString::to_string));
-            if let (Some(plan), Some(nic)) = (plan, interface.as_deref().ok().and_then(interfaces::find)) {
+            let Some(nic) = interface.as_deref().ok().and_then(interfaces::find) else { continue };
+            for plan in families {
                 plans.push((nic.index, Plan { mtu: layout.mtu(&nic.name).or(plan.mtu), ..plan }));
-                names.push(nic.name);
+                names.push(nic.name.clone());
             }
         }
         self.links.withdraw(&self.record.plans, &plans).await;
@@ -368,7 +430,7 @@ impl Agent {
         }
         let mut signed = self.config.network.clone();
         if self.config.header.pool.is_some() {
-            signed.address = Ipv4Addr::UNSPECIFIED;
+            signed.address = signed.address.unspecified();
         }
         self.record.complete = Some((signed, self.config.header.mac.clone()));
         self.record.write()?;

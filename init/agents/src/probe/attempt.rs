@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use machine_config::host::bare_host;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 
@@ -110,7 +111,7 @@ fn connect_tls(url: &Url, files: &TlsFiles) -> Result<StreamOwned<ClientConnecti
     };
     let config = client_config(&files.authority, identity)?;
     let name = files.name.as_ref().unwrap_or(&url.host);
-    let name = ServerName::try_from(name.clone()).map_err(|_| TlsError::Name(name.clone()))?;
+    let name = ServerName::try_from(bare_host(name).to_owned()).map_err(|_| TlsError::Name(name.clone()))?;
     let session = ClientConnection::new(Arc::new(config), name).map_err(TlsError::Session)?;
     Ok(StreamOwned::new(session, connect(&url.host, url.port)?))
 }

@@ -82,6 +82,8 @@ fn is_reread(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use machine_config::service::ServiceSpec;
     use machine_config::{MachineConfig, Part};
 
@@ -147,10 +149,10 @@ mod tests {
     #[test]
     fn another_load_balancer_reloads_keepalived() {
         let mut before = config(Part::Lb);
-        before.cluster.endpoint.virtual_address = Some([10, 77, 0, 100].into());
+        before.cluster.endpoint.virtual_address = Some(IpAddr::from([10, 77, 0, 100]).into());
         let mut after = before.clone();
         after.cluster.machines.push(before.cluster.machines[0].clone());
-        after.cluster.machines[4].address = [10, 77, 0, 9].into();
+        after.cluster.machines[4].address = IpAddr::from([10, 77, 0, 9]).into();
         assert_eq!(between(&["haproxy", "keepalived"], &before, &after), ["keepalived"]);
     }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use machine_config::encryption::{EncryptionKey, EncryptionKeys};
-use machine_config::kubernetes::node_pod_prefix;
 use machine_config::machine::ControlPlaneConfig;
 use machine_config::oidc::Oidc;
 use machine_config::pem::Authority;
@@ -103,7 +102,10 @@ fn certificates(config: &MachineConfig) -> Vec<CertificateSpec> {
             common_name: common_name.to_owned(),
             organization: None,
             dns_names: vec!["localhost".to_owned(), config.header.machine.to_string()],
-            addresses: vec![Ipv4Addr::LOCALHOST.into(), config.network.address.into()],
+            addresses: [Ipv4Addr::LOCALHOST.into()]
+                .into_iter()
+                .chain(config.network.address.iter())
+                .collect(),
             usage: Usage::Server,
         },
         lifetime: ORDINARY_LIFETIME,
@@ -153,19 +155,16 @@ fn apiserver_names(config: &MachineConfig) -> (Vec<String>, Vec<IpAddr>) {
         "localhost".to_owned(),
         config.header.machine.to_string(),
     ]);
-    let mut addresses: BTreeSet<IpAddr> = BTreeSet::from([
-        Ipv4Addr::LOCALHOST.into(),
-        cluster.api_service_address().into(),
-        config.network.address.into(),
-    ]);
+    let mut addresses: BTreeSet<IpAddr> =
+        BTreeSet::from([Ipv4Addr::LOCALHOST.into(), cluster.api_service_address()]);
+    addresses.extend(config.network.address.iter());
     for lb in cluster.with_part(Part::Lb) {
         names.insert(lb.name.to_string());
-        addresses.insert(lb.address.into());
+        addresses.extend(lb.address.iter());
     }
-    addresses.extend(cluster.endpoint.virtual_address.map(IpAddr::from));
-    match cluster.endpoint.host.parse() {
-        Ok(address) => drop(addresses.insert(address)),
-        Err(_) => drop(names.insert(cluster.endpoint.host.clone())),
+    addresses.extend(cluster.endpoint.addresses());
+    if cluster.endpoint.host.parse::<IpAddr>().is_err() {
+        names.insert(cluster.endpoint.host.clone());
     }
     (names.into_iter().collect(), addresses.into_iter().collect())
 }
@@ -192,7 +191,7 @@ fn apiserver(config: &MachineConfig) -> Vec<String> {
     // Independent of the endpoint, so that tokens survive a change of it.
     let issuer = format!("https://kubernetes.default.svc.{}", cluster.domain);
     let mut flags = vec![
-        format!("--advertise-address={}", config.network.address),
+        format!("--advertise-address={}", config.network.address.first),
         "--bind-address=0.0.0.0".to_owned(),
         "--secure-port=6443".to_owned(),
         "--allow-privileged=true".to_owned(),
@@ -221,7 +220,7 @@ fn apiserver(config: &MachineConfig) -> Vec<String> {
         format!("--proxy-client-cert-file={}", pki("front-proxy-client.crt")),
         format!("--proxy-client-key-file={}", pki("front-proxy-client.key")),
         "--enable-aggregator-routing=true".to_owned(),
-        format!("--service-cluster-ip-range={}", cluster.service_subnet.trunc()),
+        format!("--service-cluster-ip-range={}", cluster.service_subnet.trunc().joined()),
         "--enable-bootstrap-token-auth=true".to_owned(),
         format!("--authentication-config={}", kubernetes("authentication.json")),
         "--authorization-mode=Node,RBAC".to_owned(),
@@ -269,9 +268,8 @@ fn controller_manager(config: &MachineConfig) -> Vec<String> {
         format!("--cluster-signing-duration={SIGNING_HOURS}h"),
         "--controllers=*,tokencleaner".to_owned(),
         "--allocate-node-cidrs=true".to_owned(),
-        format!("--cluster-cidr={}", cluster.pod_subnet.trunc()),
-        format!("--node-cidr-mask-size={}", node_pod_prefix(cluster.pod_subnet)),
-        format!("--service-cluster-ip-range={}", cluster.service_subnet.trunc()),
+        format!("--cluster-cidr={}", cluster.pod_subnet.trunc().joined()),
+        format!("--service-cluster-ip-range={}", cluster.service_subnet.trunc().joined()),
         "--configure-cloud-routes=false".to_owned(),
         "--profiling=false".to_owned(),
         format!("--leader-elect={}", !is_alone(config)),
@@ -279,6 +277,10 @@ fn controller_manager(config: &MachineConfig) -> Vec<String> {
         "--kube-api-qps=100".to_owned(),
         "--kube-api-burst=200".to_owned(),
     ];
+    let suffixes = if cluster.pod_subnet.second.is_some() { ["-ipv4", "-ipv6"] } else { [""; 2] };
+    for (pods, suffix) in cluster.pod_subnet.iter().zip(suffixes) {
+        flags.push(format!("--node-cidr-mask-size{suffix}={}", cluster.node_prefix_in(pods)));
+    }
     if let Some(period) = retry_period(config) {
         flags.push(format!("--leader-elect-retry-period={period}"));
         // The scheduler does that by default.

@@ -2,9 +2,10 @@
 //!
 //! Clients have certificates of the etcd-client CA (its key is on control planes), members of etcd's own CA.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use machine_config::MachineConfig;
+use machine_config::host::url_host;
 use machine_config::link::Traffic;
 use machine_config::machine::EtcdConfig;
 use machine_config::service::Group;
@@ -39,7 +40,7 @@ pub(super) fn render(config: &MachineConfig, etcd: &EtcdConfig, out: &mut Render
 
 fn certificates(config: &MachineConfig) -> [CertificateSpec; 2] {
     let name = config.header.machine.to_string();
-    let address = IpAddr::from(config.address_for(Traffic::Etcd));
+    let address = config.address_for(Traffic::Etcd);
     let spec = |file, dns_names, addresses| CertificateSpec {
         name: file,
         issuer: Issuer::Etcd,
@@ -62,7 +63,7 @@ fn certificates(config: &MachineConfig) -> [CertificateSpec; 2] {
 }
 
 fn flags(config: &MachineConfig, etcd: &EtcdConfig) -> Vec<String> {
-    let (name, address) = (&config.header.machine, config.address_for(Traffic::Etcd));
+    let (name, address) = (&config.header.machine, url_host(config.address_for(Traffic::Etcd)));
     vec![
         format!("--name={name}"),
         format!("--data-dir={}", paths::ETCD_DATA),

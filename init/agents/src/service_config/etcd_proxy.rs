@@ -7,6 +7,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use machine_config::host::url_host;
 use machine_config::link::Traffic;
 use machine_config::{MachineConfig, Part};
 
@@ -74,7 +75,7 @@ pub(super) fn render(config: &MachineConfig, out: &mut Rendered) {
             text,
             "    server {} {}:2379{check} {}",
             member.name,
-            member.address_for(Traffic::Etcd),
+            url_host(member.address_for(Traffic::Etcd)),
             lb::LOST_AFTER
         );
     }

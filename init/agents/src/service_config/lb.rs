@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use machine_config::host::url_host;
 use machine_config::machine::LbConfig;
 use machine_config::service::Group;
 use machine_config::{MachineConfig, Part};
@@ -37,9 +38,9 @@ defaults
     option srvtcpka
 
 frontend kubernetes
-    bind :{port}
+    bind {api}
     # One client cannot use up all connections.
-    stick-table type ip size 20k expire 1m store conn_cur
+    stick-table type {client} size 20k expire 1m store conn_cur
     tcp-request connection track-sc0 src
     tcp-request connection reject if { sc0_conn_cur gt 2000 }
     default_backend control-planes
@@ -54,7 +55,7 @@ frontend health
 # For clients of the node API.
 frontend metrics
     mode http
-    bind {address}:8404 ssl crt {metrics} ca-file {api-ca} verify required
+    bind {own} ssl crt {metrics} ca-file {api-ca} verify required
     timeout client 10s
     http-request use-service prometheus-exporter if { path /metrics }
 
@@ -77,15 +78,28 @@ pub(super) fn render(config: &MachineConfig, lb: &LbConfig, out: &mut Rendered) 
     let metrics = format!("{}/metrics.pem", paths::HAPROXY);
     let pair = format!("{}\n{}", config.api.pair().0.trim_end(), config.api.pair().1);
     out.secret(Group::ApiKeys, &metrics, pair);
+    let port = config.cluster.endpoint.port;
+    let (api, client) = match config.network.ipv6 {
+        Some(_) => (format!("[::]:{port} v4v6"), "ipv6"),
+        None => (format!(":{port}"), "ip"),
+    };
+    let own: Vec<String> =
+        config.network.address.iter().map(|own| format!("{}:8404", url_host(own))).collect();
     let mut text = CONFIG
-        .replace("{port}", &config.cluster.endpoint.port.to_string())
-        .replace("{address}", &config.network.address.to_string())
+        .replace("{api}", &api)
+        .replace("{client}", client)
+        .replace("{own}", &own.join(","))
         .replace("{metrics}", &metrics)
         .replace("{api-ca}", &format!("{}/ca.crt", paths::API))
         .replace("{ca}", &ca);
     for machine in config.cluster.with_part(Part::ControlPlane) {
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "    server {} {}:6443 {LOST_AFTER}", machine.name, machine.address);
+        let _ = writeln!(
+            text,
+            "    server {} {}:6443 {LOST_AFTER}",
+            machine.name,
+            url_host(machine.address.first)
+        );
     }
     out.text(Path::new(paths::HAPROXY).join("haproxy.cfg"), text);
     let probe = ["http", "http://127.0.0.1:8404/healthz"];

@@ -26,6 +26,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use machine_config::MachineConfig;
+use machine_config::host::url_host;
 use machine_config::kubernetes::TlsVersion;
 use machine_config::link::Traffic;
 use machine_config::machine::{Api, Machine, PartConfigs};
@@ -209,7 +210,9 @@ fn kubernetes(name: &str) -> String {
 }
 
 fn etcd_urls<'a>(machines: impl Iterator<Item = &'a Machine>, port: u16) -> Vec<String> {
-    machines.map(|machine| format!("https://{}:{port}", machine.address_for(Traffic::Etcd))).collect()
+    machines
+        .map(|machine| format!("https://{}:{port}", url_host(machine.address_for(Traffic::Etcd))))
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! containerd, kubelet, kube-proxy, flannel and network policies. All use the kubelet's client certificate, the node's only identity.
 
+use std::net::IpAddr;
 use std::path::Path;
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use machine_config::MachineConfig;
+use machine_config::families::Dual;
 use machine_config::kubernetes::{Included, NetworkPlugin, SysctlPattern, pod_addresses};
 use machine_config::link::Traffic;
 use machine_config::machine::BootstrapToken;
@@ -69,7 +71,9 @@ pub(super) fn render(config: &MachineConfig, node: &Node<'_>, state: KubeletStat
     containerd::render(config, out);
     out.json(kubernetes("kubelet.json"), &merged(config, "kubelet", kubelet(config, node)));
     out.json(kubernetes("kube-proxy.json"), &merged(config, "kube-proxy", kube_proxy(config)));
-    out.json(kubernetes("flannel.json"), &flannel(config));
+    for pods in config.cluster.pod_subnet.iter() {
+        out.json(flannel_file(pods), &flannel(config, pods));
+    }
     let with_pair = |path: &str| {
         let credentials = Credentials::Certificate { certificate: path.to_owned(), key: path.to_owned() };
         kubeconfig(&node.api, &ca, &credentials)
@@ -147,7 +151,7 @@ fn kubelet_flags(config: &MachineConfig, certificates: &Path) -> Vec<String> {
         format!("--kubeconfig={KUBELET_KUBECONFIG}"),
         format!("--cert-dir={}", certificates.display()),
         format!("--hostname-override={}", config.header.machine),
-        format!("--node-ip={}", config.network.address),
+        format!("--node-ip={}", for_pods(config, config.network.address)),
     ];
     if config.cluster.kubernetes.cloud_controller {
         flags.push("--cloud-provider=external".to_owned());
@@ -174,7 +178,7 @@ fn kubelet_flags(config: &MachineConfig, certificates: &Path) -> Vec<String> {
 fn kubelet(config: &MachineConfig, node: &Node<'_>) -> Value {
     let own = config.cluster.machine(&config.header.machine);
     let mut taints: Vec<Value> = own.into_iter().flat_map(|own| &own.taints).map(taint_object).collect();
-    let max_pods = max_pods(config.cluster.pod_subnet);
+    let max_pods = pod_addresses(config.cluster.pod_subnet.first, config.cluster.node_prefix).min(MAX_PODS);
     let parts = own.map(|own| own.parts.clone()).unwrap_or_default();
     if !node.is_worker {
         taints.push(json!({ "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" }));
@@ -222,8 +226,9 @@ fn kubelet(config: &MachineConfig, node: &Node<'_>) -> Value {
     })
 }
 
-fn max_pods(pods: Ipv4Net) -> u32 {
-    pod_addresses(pods).min(MAX_PODS)
+/// Kubernetes sees a machine's second address only if pods have that family, too.
+fn for_pods(config: &MachineConfig, own: Dual<IpAddr>) -> String {
+    Dual { second: config.cluster.pod_subnet.second.and(own.second), ..own }.joined()
 }
 
 fn sysctls(config: &MachineConfig) -> Vec<&str> {
@@ -237,7 +242,7 @@ fn kube_proxy(config: &MachineConfig) -> Value {
         "kind": "KubeProxyConfiguration",
         "mode": "nftables",
         "hostnameOverride": config.header.machine,
-        "clusterCIDR": config.cluster.pod_subnet.trunc().to_string(),
+        "clusterCIDR": config.cluster.pod_subnet.trunc().joined(),
         "detectLocalMode": "ClusterCIDR",
         "clientConnection": { "kubeconfig": kubernetes("node.conf") },
         "metricsBindAddress": format!("{}:10249", metrics_address(config)),
@@ -247,9 +252,17 @@ fn kube_proxy(config: &MachineConfig) -> Value {
     })
 }
 
-fn flannel(config: &MachineConfig) -> Value {
+fn flannel_file(pods: IpNet) -> String {
+    kubernetes(if pods.addr().is_ipv4() { "flannel.json" } else { "flannel-ipv6.json" })
+}
+
+fn flannel(config: &MachineConfig, pods: IpNet) -> Value {
+    let is_ipv4 = pods.addr().is_ipv4();
+    let key = if is_ipv4 { "Network" } else { "IPv6Network" };
     json!({
-        "Network": config.cluster.pod_subnet.trunc().to_string(),
+        key: pods.trunc().to_string(),
+        "EnableIPv4": is_ipv4,
+        "EnableIPv6": !is_ipv4,
         "EnableNFTables": true,
         // Also the default: without a port, flannel keeps an interface that has another one.
         "Backend": { "Type": "vxlan", "Port": config.cluster.kubernetes.vxlan_port },
@@ -260,8 +273,11 @@ fn flannel_flags(config: &MachineConfig) -> Vec<String> {
     vec![
         format!("--kubeconfig-file={}", kubernetes("node.conf")),
         format!("--node-name={}", config.header.machine),
-        format!("--iface={}", config.address_for(Traffic::Pods)),
-        format!("--net-config-path={}", kubernetes("flannel.json")),
+        format!("--iface={}", for_pods(config, config.addresses_for(Traffic::Pods))),
+        format!(
+            "--net-config-path={}",
+            config.cluster.pod_subnet.iter().map(flannel_file).collect::<Vec<_>>().join(",")
+        ),
         "--subnet-file=/run/flannel/subnet.env".to_owned(),
         format!("--cni-config-file={CNI_DIRECTORY}/10-slipway.conflist"),
         "--ip-masq".to_owned(),

@@ -1,6 +1,7 @@
 //! The tests on booted machines check single flags; here are rules that a wrong line would break unnoticed.
 
 use std::io::Write as _;
+use std::net::IpAddr;
 use std::process::Command;
 
 use machine_config::kubernetes::{Included, NetworkPlugin, PodSecurity};
@@ -248,7 +249,7 @@ fn metrics_are_local_unless_the_cluster_exposes_them() {
 fn the_api_servers_certificate_covers_every_name_that_clients_use() {
     let mut config = config(Part::ControlPlane);
     config.cluster.endpoint.host = "api.demo.example".to_owned();
-    config.cluster.endpoint.virtual_address = Some([10, 77, 0, 100].into());
+    config.cluster.endpoint.virtual_address = Some(IpAddr::from([10, 77, 0, 100]).into());
     let out = render(&config, NodeIdentity::None);
     let leaf = &out.certificates.iter().find(|spec| spec.name == "apiserver").unwrap().leaf;
     for name in
@@ -277,7 +278,7 @@ fn leaders_are_elected_only_among_several_control_planes() {
     let mut config = config(Part::ControlPlane);
     let mut second = config.cluster.machines[2].clone();
     second.name = "cp2".parse().unwrap();
-    second.address = [10, 77, 0, 13].into();
+    second.address = IpAddr::from([10, 77, 0, 13]).into();
     config.cluster.machines.push(second);
     let several = render(&config, NodeIdentity::None);
     assert!(args(&several, "kube-controller-manager").contains(&"--leader-elect=true".to_owned()));
@@ -288,7 +289,7 @@ fn leaders_are_elected_only_among_several_control_planes() {
 fn a_control_plane_starts_with_any_ready_etcd_member() {
     let mut config = config(Part::ControlPlane);
     let mut second = config.cluster.machines[1].clone();
-    second.address = [10, 77, 0, 15].into();
+    second.address = IpAddr::from([10, 77, 0, 15]).into();
     config.cluster.machines.push(second);
     let out = render(&config, NodeIdentity::None);
     let question = crate::probe::ProbeSpec::parse(&args(&out, "wait-etcd")).unwrap();
@@ -302,7 +303,7 @@ fn with_three_members() -> Rendered {
     for last in [15, 16] {
         let mut member = config.cluster.machines[1].clone();
         member.name = format!("e{last}").parse().unwrap();
-        member.address = [10, 77, 0, last].into();
+        member.address = IpAddr::from([10, 77, 0, last]).into();
         config.cluster.machines.push(member);
     }
     render(&config, NodeIdentity::None)
@@ -323,9 +324,9 @@ fn the_api_server_reaches_etcd_through_a_local_proxy() {
 fn load_balancers_share_the_virtual_address() {
     let mut config = config(Part::Lb);
     assert!(args(&render(&config, NodeIdentity::None), "keepalived").is_empty());
-    config.cluster.endpoint.virtual_address = Some([10, 77, 0, 100].into());
+    config.cluster.endpoint.virtual_address = Some(IpAddr::from([10, 77, 0, 100]).into());
     let mut second = config.cluster.machines[0].clone();
-    second.address = [10, 77, 0, 9].into();
+    second.address = IpAddr::from([10, 77, 0, 9]).into();
     config.cluster.machines.push(second);
     let (rendered, peers) = (render(&config, NodeIdentity::None), "/run/slipway/haproxy/peers");
     let arguments = ["--address=10.77.0.100", "--own=10.77.0.10", &format!("--peers={peers}")];
@@ -336,10 +337,10 @@ fn load_balancers_share_the_virtual_address() {
 #[test]
 fn control_planes_share_the_virtual_address_without_load_balancers() {
     let mut config = config(Part::ControlPlane);
-    config.cluster.endpoint.virtual_address = Some([10, 77, 0, 100].into());
+    config.cluster.endpoint.virtual_address = Some(IpAddr::from([10, 77, 0, 100]).into());
     assert!(args(&render(&config, NodeIdentity::None), "virtual-address").is_empty());
     let mut second = config.cluster.machines[2].clone();
-    second.address = [10, 77, 0, 13].into();
+    second.address = IpAddr::from([10, 77, 0, 13]).into();
     config.cluster.machines[0] = second;
     let rendered = render(&config, NodeIdentity::None);
     assert!(args(&rendered, "virtual-address").contains(&"--address=10.77.0.100".to_owned()));
@@ -527,7 +528,7 @@ fn flannel_uses_the_port_of_the_config_and_older_machines_refuse_another_one() {
 fn one_key_restores_the_defaults_of_kubernetes() {
     let mut config = config(Part::ControlPlane);
     let mut second = config.cluster.machines[2].clone();
-    (second.name, second.address) = ("cp2".parse().unwrap(), [10, 77, 0, 99].into());
+    (second.name, second.address) = ("cp2".parse().unwrap(), IpAddr::from([10, 77, 0, 99]).into());
     config.cluster.machines.push(second);
     let all = |config: &MachineConfig| {
         let files = render(config, NodeIdentity::None).files;

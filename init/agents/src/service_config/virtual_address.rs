@@ -16,10 +16,10 @@ pub(super) fn render(config: &MachineConfig, service: &str, part: Part, probe: &
     let peers = config.cluster.with_part(part).filter(|peer| peer.address != own);
     // In a file, because other arguments would restart keepalived, and clients would lose the address.
     let file = format!("{}/peers", paths::HAPROXY);
-    out.text(&file, peers.map(|peer| format!("{}\n", peer.address)).collect::<String>());
+    out.text(&file, peers.map(|peer| format!("{}\n", peer.address.joined())).collect::<String>());
     let options = [
-        format!("--address={address}"),
-        format!("--own={own}"),
+        format!("--address={}", address.joined()),
+        format!("--own={}", own.joined()),
         format!("--peers={file}"),
         format!("--run=/run/{service}"),
     ];

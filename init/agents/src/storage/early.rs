@@ -3,12 +3,13 @@
 //! Both end with the storage agent's process. The network agent then takes over, as after its own restart.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use machine_config::families::Family;
 use node_common::notify::Notifier;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -97,7 +98,10 @@ fn repeat(doing: &'static str, work: impl Fn() -> io::Result<()> + Send + 'stati
 }
 
 async fn serve(shared: &Mutex<Shared>) -> io::Result<()> {
-    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, node_api::PORT)).await?;
+    // The first address accepts IPv4, too. The second is for a kernel without IPv6.
+    let addresses =
+        [Family::V6, Family::V4].map(|family| SocketAddr::new(family.unspecified(), node_api::PORT));
+    let listener = TcpListener::bind(&addresses[..]).await?;
     let answer = async |client: io::Result<_>| match client {
         // An error means that the client has left.
         Ok((client, _)) => drop(timeout(CLIENT_TIMEOUT, converse(client, shared)).await),

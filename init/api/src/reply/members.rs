@@ -1,6 +1,6 @@
 //! The members of pools, as a control plane knows them.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use crate::wire;
 
@@ -18,7 +18,7 @@ wire! {
     pub struct Member {
         pub name: String,
         /// Absent before it has joined, and after another member has got its address
-        pub address: Option<Ipv4Addr>,
+        pub address: Option<IpAddr>,
         pub state: MemberState,
     }
 
@@ -34,7 +34,7 @@ wire! {
     #[derive(Eq)]
     pub struct Applicant {
         pub name: String,
-        pub address: Ipv4Addr,
+        pub address: IpAddr,
         /// Why it is not a member yet
         pub reason: String,
         /// Whether it only waits for an operator

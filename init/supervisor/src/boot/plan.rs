@@ -70,7 +70,7 @@ pub(super) const DIRECTORIES: [&str; 4] =
     ["/run/slipway", "/run/slipway/etc", "/run/slipway/overlays", "/run/lock"];
 
 /// Kernel settings, by their path below /proc/sys. Set again when drivers were loaded, because modules add settings.
-pub(super) const SYSCTLS: [(&str, &str, Need); 45] = [
+pub(super) const SYSCTLS: [(&str, &str, Need); 48] = [
     // The kubelet refuses to start with others (protectKernelDefaults).
     ("vm/overcommit_memory", "1", Need::Required),
     ("vm/panic_on_oom", "0", Need::Required),
@@ -89,6 +89,7 @@ pub(super) const SYSCTLS: [(&str, &str, Need); 45] = [
     // A Service without endpoints refuses connections by ICMP. With the limit per target, a resolver that tries its
     // search list gets no refusal at the seventh try, and waits for five seconds. The global limit stays.
     ("net/ipv4/icmp_ratelimit", "0", Need::Optional),
+    ("net/ipv6/icmp/ratelimit", "0", Need::Optional),
     // As kube-proxy sets them: entries of idle connections end after a day instead of five.
     ("net/netfilter/nf_conntrack_tcp_timeout_established", "86400", Need::Optional),
     ("net/netfilter/nf_conntrack_tcp_timeout_close_wait", "3600", Need::Optional),
@@ -102,6 +103,8 @@ pub(super) const SYSCTLS: [(&str, &str, Need); 45] = [
     // Control planes ping all nodes. By default, the kernel remembers only 1024 neighbours.
     ("net/ipv4/neigh/default/gc_thresh2", "8192", Need::Optional),
     ("net/ipv4/neigh/default/gc_thresh3", "16384", Need::Optional),
+    ("net/ipv6/neigh/default/gc_thresh2", "8192", Need::Optional),
+    ("net/ipv6/neigh/default/gc_thresh3", "16384", Need::Optional),
     ("net/core/somaxconn", "32768", Need::Required),
     // Otherwise messages of a failing boot are rate-limited.
     ("kernel/printk_devkmsg", "on", Need::Optional),

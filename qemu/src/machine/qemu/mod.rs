@@ -154,7 +154,7 @@ fn monitor(place: &Place) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
+    use std::net::{IpAddr, Ipv4Addr};
 
     use super::super::spec::{Disk, DiskDevice, NicModel};
     use super::*;
@@ -180,7 +180,7 @@ mod tests {
             bmc: false,
             tpm: false,
             emulator: None,
-            address: Ipv4Addr::new(10, 77, 0, 21),
+            address: IpAddr::V4(Ipv4Addr::new(10, 77, 0, 21)),
             cpu: None,
             vcpus: 1,
         }

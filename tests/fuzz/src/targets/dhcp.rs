@@ -2,7 +2,7 @@
 //!
 //! The address of the machine never changes, and an unusable MTU is ignored.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use agents::network::dhcp::message::{Reply, payload};
 use agents::network::lease::Lease;
@@ -27,7 +27,8 @@ pub(super) fn run(input: &[u8]) {
         routes: Vec::new(),
         extra: Vec::new(),
         addressing: Addressing::Dhcp {},
-        address: ADDRESS,
+        address: IpAddr::V4(ADDRESS).into(),
+        ipv6: None,
         resolvers: Vec::new(),
         time_servers: Vec::new(),
         time_server_names: vec![],

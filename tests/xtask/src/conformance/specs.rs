@@ -15,9 +15,8 @@ use crate::counts::Counts;
 const PROCESSES: &str = "5";
 const POLL: Duration = Duration::from_millis(500);
 const CONFORMANCE: &str = "Conformance";
-/// Tests of network policies are no conformance tests, so they only run when their names are given.
-const NAMED: &str =
-    "(Conformance || Feature: containsAny NetworkPolicy) && !(Feature: containsAny SCTPConnectivity)";
+/// Tests of network policies and dual stack are no conformance tests, so they only run when their names are given.
+const NAMED: &str = "(Conformance || Feature: containsAny { NetworkPolicy, IPv6DualStack }) && !(Feature: containsAny SCTPConnectivity)";
 /// Lines of a failure's message to print. The reports have all of them.
 const MESSAGE_LINES: usize = 12;
 

@@ -1,10 +1,11 @@
 //! What keeps its old addresses when a cluster moves.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use anyhow::Result;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
+use machine_config::families::Family;
 use machine_config::machine::Addressing;
 use machine_config::{MachineConfig, PlainConfig};
 
@@ -13,8 +14,8 @@ use crate::kubernetes::Kubernetes;
 /// The networks and addresses that the cluster leaves.
 #[derive(Debug)]
 pub(super) struct Left {
-    old: BTreeSet<Ipv4Net>,
-    new: BTreeSet<Ipv4Net>,
+    old: BTreeSet<IpNet>,
+    new: BTreeSet<IpNet>,
     pub notes: BTreeSet<String>,
 }
 
@@ -24,9 +25,11 @@ impl Left {
         for (old, new) in moves {
             for (network, subnets) in [(&old.network, &mut left.old), (&new.network, &mut left.new)] {
                 subnets.insert(match network.addressing {
-                    Addressing::Static { subnet, .. } => subnet.trunc(),
-                    Addressing::Dhcp {} => network.address.into(),
+                    Addressing::Static { subnet, .. } => subnet.trunc().into(),
+                    Addressing::Dhcp {} | Addressing::None {} => network.address.first.into(),
                 });
+                let ipv6 = network.address.of(Family::V6).zip(network.ipv6);
+                subnets.extend(ipv6.and_then(|(own, settings)| IpNet::new(own, settings.prefix_length).ok()));
             }
             left.notes.insert(
                 "machines.toml of other operators and jobs, and the targets of Prometheus".to_owned(),
@@ -38,7 +41,7 @@ impl Left {
             if from.url() != to.url() {
                 left.notes.insert(format!("kubeconfigs of other users, which have {}", from.url()));
             }
-            if to.host.parse::<Ipv4Addr>().is_err() {
+            if to.host.parse::<IpAddr>().is_err() {
                 left.notes.insert(format!("the DNS record of {}, and a load balancer of your own", to.host));
             }
         }
@@ -47,8 +50,9 @@ impl Left {
 
     pub(super) fn note(&mut self, place: &str, text: &str) {
         let words = text.split(|c: char| !c.is_ascii_digit() && c != '.');
-        for address in words.filter_map(|word| word.parse::<Ipv4Addr>().ok()) {
-            let has = |subnets: &BTreeSet<Ipv4Net>| subnets.iter().any(|subnet| subnet.contains(&address));
+        let words = words.chain(text.split(|c: char| !c.is_ascii_hexdigit() && c != ':'));
+        for address in words.filter_map(|word| word.parse::<IpAddr>().ok()) {
+            let has = |subnets: &BTreeSet<IpNet>| subnets.iter().any(|subnet| subnet.contains(&address));
             if has(&self.old) && !has(&self.new) {
                 self.notes.insert(format!("{address} in {place}"));
             }

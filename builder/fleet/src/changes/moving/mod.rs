@@ -72,7 +72,10 @@ impl Cluster<'_> {
         let pairs = || running.iter().filter_map(|(name, old)| Some((old, *wanted.get(name)?)));
         let moves = || pairs().filter(|(old, new)| old.network.needs_reboot_for(&new.network).is_some());
         let change = |(old, new): (&PlainConfig, &MachineConfig)| {
-            (new.header.machine.to_string(), format!("{} -> {}", old.network.address, new.network.address))
+            (
+                new.header.machine.to_string(),
+                format!("{} -> {}", old.network.address.joined(), new.network.address.joined()),
+            )
         };
         let moving: BTreeMap<String, String> = moves().map(change).collect();
         let (mut fleet, mut left) = (self.fleet(&[])?, Left::of(moves()));
@@ -85,7 +88,8 @@ impl Cluster<'_> {
             }
         }
         let renumbered = moves().filter(|(old, new)| old.network.address != new.network.address);
-        let members = renumbered.filter(|(_, new)| new.address_for(Traffic::Etcd) == new.network.address);
+        let members =
+            renumbered.filter(|(_, new)| new.address_for(Traffic::Etcd) == new.network.address.first);
         let members = members.map(|(old, _)| old.header.machine.to_string()).collect();
         // In the middle of a move, members may have no quorum.
         refuse_unnamed(&fleet, &members, configs.is_empty() || options.is_forced).await?;

@@ -1,13 +1,16 @@
 //! Checks the addresses of servers outside the cluster that machines use.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
+use machine_config::families::Family;
+use machine_config::host::split_port;
 use machine_config::machine::Log;
 use machine_config::registry::HttpUrl;
 use machine_config::time_server::TimeServer;
 
 use super::Plan;
 use super::PlannedAddressing;
+use super::checks::is_link_local;
 use super::diagnostics::Diagnostics;
 use super::format::Description;
 
@@ -65,41 +68,45 @@ pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
 }
 
 /// Why a machine that boots has no server at this address.
-fn unusable(plan: &Description, address: Ipv4Addr) -> Option<String> {
+fn unusable(plan: &Description, address: IpAddr) -> Option<String> {
     if address.is_loopback() {
         return Some(format!("{address} is the machine itself"));
     }
-    let services = plan.network.services;
+
     let in_services = || {
-        services.contains(&address).then(|| {
+        plan.network.service_subnets().find(|it| it.contains(&address)).map(|services| {
             format!("{address} is in the subnet of Services ({services}), which needs a running cluster")
         })
     };
     let machine = || {
-        let machine = plan.machines.iter().find(|machine| machine.address == address)?;
+        let machine = plan.machines.iter().find(|machine| machine.address.includes(address))?;
         (!machine.is_node()).then(|| format!("{address} is machine {}", machine.name))
     };
     unreachable(address).or_else(|| in_pods(plan, address)).or_else(in_services).or_else(machine)
 }
 
-fn unreachable(address: Ipv4Addr) -> Option<String> {
-    let is_unreachable = address.is_unspecified() || address.is_multicast() || address.is_broadcast();
+fn unreachable(address: IpAddr) -> Option<String> {
+    if is_link_local(address) {
+        return Some(format!("{address} is link-local: use the server's other address"));
+    }
+    let is_unreachable = address.is_unspecified() || address.is_multicast() || address == Ipv4Addr::BROADCAST;
     is_unreachable.then(|| format!("nobody can connect to {address}"))
 }
 
-fn in_pods(plan: &Description, address: Ipv4Addr) -> Option<String> {
-    let pods = plan.network.pods;
-    pods.contains(&address)
-        .then(|| format!("{address} is in the subnet of pods ({pods}), whose addresses change"))
+fn in_pods(plan: &Description, address: IpAddr) -> Option<String> {
+    plan.network
+        .pods
+        .containing(address)
+        .map(|pods| format!("{address} is in the subnet of pods ({pods}), whose addresses change"))
 }
 
-fn address(host: &str) -> Option<Ipv4Addr> {
-    if host == "localhost" { Some(Ipv4Addr::LOCALHOST) } else { host.parse().ok() }
+fn address(host: &str) -> Option<IpAddr> {
+    if host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { host.parse().ok() }
 }
 
 /// Without the port.
 fn host(url: &HttpUrl) -> &str {
-    url.host().split(':').next().unwrap_or_default()
+    split_port(url.host()).0
 }
 
 /// Advice about settings that are legal, but often a mistake.
@@ -107,8 +114,8 @@ pub(super) fn hints(plan: &Plan) -> Vec<String> {
     let network = &plan.network;
     let mut hints = Vec::new();
     if plan.machines.iter().any(|machine| machine.addressing == PlannedAddressing::Static) {
-        if network.gateway.is_none() {
-            hints.push(format!("[network] has no `gateway`: machines reach only {}", network.machines));
+        if network.machines.has(Family::V4) && network.gateway.is_none_or(|it| !it.has(Family::V4)) {
+            hints.push(format!("[network] has no `gateway`: machines reach only {}", network.machines.first));
         }
         if network.resolvers.is_empty() {
             hints.push("[network] has no `resolvers`: machines cannot find registries by name".to_owned());
@@ -116,6 +123,9 @@ pub(super) fn hints(plan: &Plan) -> Vec<String> {
         if network.time_servers.is_empty() && (network.gateway.is_none() || network.resolvers.is_empty()) {
             hints.push("[network] has no `time-servers`: the machines' clocks will drift apart".to_owned());
         }
+    }
+    if network.machines.has(Family::V6) && !network.pods.has(Family::V6) {
+        hints.push("only machines have IPv6: for pods, add subnets to `pods` and `services`".to_owned());
     }
     if network.workers.is_empty() && plan.machines.len() > MANY_MACHINES {
         hints.push(

@@ -1,10 +1,12 @@
 //! Checks that involve several values of a cluster description.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use images::profile::Roles;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
+use machine_config::families::{Dual, Family, Ip as _};
+use machine_config::host::split_port;
 use machine_config::kubernetes::node_pod_prefix;
 use machine_config::machine::{DiskSelector, Endpoint};
 use machine_config::name::is_domain;
@@ -69,22 +71,27 @@ fn with_part(plan: &Description, part: Part) -> impl DoubleEndedIterator<Item = 
 }
 
 pub(super) fn networks(plan: &Description, errors: &mut Diagnostics<'_>) {
-    let Network { machines, pods, services, gateway, domain, .. } = &plan.network;
+    let Network { machines, pods, services, gateway, domain, node_prefix, .. } = &plan.network;
     let (pods_at, services_at) = ("network.pods", "network.services");
-    if services.prefix_len() > SERVICE_PREFIX_MAX {
+    if let Some(services) = services.of(Family::V4).filter(|it| it.prefix_len() > SERVICE_PREFIX_MAX) {
         let message = format!("{services} is too small for Services: use /{SERVICE_PREFIX_MAX} or larger");
         errors.add(services_at, message);
     }
     let nodes = plan.machines.iter().filter(|machine| machine.is_node()).count();
     let nodes = plan.pools.iter().map(|pool| pool.max).fold(nodes, usize::saturating_add);
-    let prefix = node_pod_prefix(*pods);
-    let room = prefix.checked_sub(pods.prefix_len()).map_or(0, |bits| 1_usize << bits.min(31));
-    if nodes > room {
-        let message = format!("{pods} has room for {room} nodes of /{prefix} each, not for {nodes}");
-        errors.add(pods_at, message);
+    if node_prefix.is_some_and(|prefix| !pods.has(Family::V4) || !(16..=28).contains(&prefix)) {
+        errors.add("network.node-prefix", "`node-prefix` is for IPv4, from 16 to 28");
     }
-    if let Some(gateway) = gateway.filter(|gateway| !machines.contains(gateway)) {
-        errors.add("network.gateway", format!("the gateway {gateway} is not in {machines}"));
+    for pods in pods.iter() {
+        let prefix = node_pod_prefix(pods, *node_prefix);
+        let room = prefix.checked_sub(pods.prefix_len()).map_or(0, |bits| 1_usize << bits.min(31));
+        if nodes > room {
+            let message = format!("{pods} has room for {room} nodes of /{prefix} each, not for {nodes}");
+            errors.add(pods_at, message);
+        }
+    }
+    if let Some(problem) = gateway.and_then(|gateway| gateway_problem(*machines, gateway)) {
+        errors.add("network.gateway", problem);
     }
     if !is_domain(domain) {
         errors.add("network.domain", format!("{domain:?} is not a DNS domain"));
@@ -102,12 +109,14 @@ pub(super) fn machines(plan: &Description, errors: &mut Diagnostics<'_>) {
         if !names.insert(name) {
             refuse("name", format!("machine {name} is listed twice"));
         }
-        if let Some(other) = addresses.insert(*address, format!("machine {name}")) {
-            refuse("address", format!("{address} is already the address of {other}"));
-        }
-        let network = plan.network.subnet_of(*address).subnet;
-        if !is_host(network, *address) {
-            refuse("address", format!("{address} is not a host address in {network}"));
+        let rack = plan.network.subnet_of(address.first).both;
+        for (address, network) in address.iter().zip(rack.iter()) {
+            if let Some(other) = addresses.insert(address, format!("machine {name}")) {
+                refuse("address", format!("{address} is already the address of {other}"));
+            }
+            if !is_host(network, address) {
+                refuse("address", format!("{address} is not a host address in {network}"));
+            }
         }
         if let Some(other) = mac.as_ref().and_then(|mac| macs.insert(mac, name)) {
             refuse("mac", format!("machine {other} has the same MAC address"));
@@ -226,7 +235,7 @@ pub(super) fn endpoint(plan: &Description, errors: &mut Diagnostics<'_>) -> Endp
             errors.add(&role_of(second), message);
         }
         let machine = lb.or_else(|| with_part(plan, Part::ControlPlane).next());
-        let host = machine.map_or_else(String::new, |(_, machine)| machine.address.to_string());
+        let host = machine.map_or_else(String::new, |(_, machine)| machine.address.first.to_string());
         return Endpoint { host, port: API_PORT, virtual_address: None };
     };
     let mut refuse = |problem: String| errors.add("endpoint", problem);
@@ -244,38 +253,45 @@ pub(super) fn endpoint(plan: &Description, errors: &mut Diagnostics<'_>) -> Endp
         refuse(format!("the endpoint has two ports, {port} and {other}"));
     }
     let (port, virtual_address) = (port.or(in_host).unwrap_or(API_PORT), *virtual_address);
-    if let Some(problem) = virtual_address.and_then(|address| virtual_address_problem(plan, address)) {
+    if let Some(problem) = virtual_address
+        .into_iter()
+        .flat_map(Dual::iter)
+        .find_map(|address| virtual_address_problem(plan, address))
+    {
         refuse(problem);
     }
-    let address = host.as_ref().map(|host| (host, host.parse::<Ipv4Addr>()));
+    let address = host.as_ref().map(|host| (host, host.parse::<IpAddr>()));
     match (address, virtual_address) {
         (None, None) => refuse("the endpoint needs `host` or `virtual-address`".to_owned()),
-        (Some((_, Ok(address))), Some(shared)) if address != shared => {
+        (Some((_, Ok(address))), Some(shared)) if !shared.includes(address) => {
+            let shared = shared.joined();
             refuse(format!(
                 "clients would use {address} and not the VIP {shared}: leave `host` out, or use a DNS name"
             ));
         }
         (Some((_, Ok(address))), None) => address_problem(plan, address).into_iter().for_each(&mut refuse),
         (Some((host, Err(_))), _) if !is_domain(host) => {
-            refuse(format!("{host:?} is neither an IPv4 address nor a DNS name"));
+            refuse(format!("{host:?} is neither an IP address nor a DNS name"));
         }
         _ => {}
     }
     if port != API_PORT && (lb.is_some() || virtual_address.is_some()) {
         refuse(format!("the cluster's machines serve the API on port {API_PORT} only"));
     }
-    let host = host.or_else(|| Some(virtual_address?.to_string())).unwrap_or_default();
+    let host = host.or_else(|| Some(virtual_address?.first.to_string())).unwrap_or_default();
     Endpoint { host, port, virtual_address }
 }
 
 /// Why machines cannot share `address`.
-fn virtual_address_problem(plan: &Description, address: Ipv4Addr) -> Option<String> {
+fn virtual_address_problem(plan: &Description, address: IpAddr) -> Option<String> {
     let MachineSubnet { subnet: network, gateway, .. } = plan.network.subnet_of(address);
     if !is_host(network, address) {
         return Some(format!("the VIP {address} is not a host address in {network}"));
     }
     let sharing = if with_part(plan, Part::Lb).next().is_some() { Part::Lb } else { Part::ControlPlane };
-    let is_elsewhere = |machine: &PlannedMachine| plan.network.subnet_of(machine.address).subnet != network;
+    let is_elsewhere = |machine: &PlannedMachine| {
+        !machine.address.iter().any(|own| plan.network.subnet_of(own).subnet == network)
+    };
     if let Some((_, machine)) = with_part(plan, sharing).find(|(_, machine)| is_elsewhere(machine)) {
         return Some(format!(
             "machine {} is not in {network}, so it cannot take the VIP: put all load balancers into that subnet, \
@@ -284,22 +300,28 @@ fn virtual_address_problem(plan: &Description, address: Ipv4Addr) -> Option<Stri
         ));
     }
     let gateway = gateway.filter(|gateway| *gateway == address);
-    let machine = plan.machines.iter().find(|machine| machine.address == address);
+    let machine = plan.machines.iter().find(|machine| machine.address.includes(address));
     let owner = gateway.map(|_| "the gateway".to_owned());
     let owner = owner.or_else(|| Some(format!("machine {}", machine?.name)))?;
     Some(format!("the VIP {address} is already the address of {owner}"))
 }
 
 /// Why `address` cannot be the endpoint.
-fn address_problem(plan: &Description, address: Ipv4Addr) -> Option<String> {
-    if address.is_unspecified() || address.is_loopback() || address.is_multicast() || address.is_broadcast() {
+fn address_problem(plan: &Description, address: IpAddr) -> Option<String> {
+    if address.is_unspecified()
+        || address.is_loopback()
+        || address.is_multicast()
+        || address == Ipv4Addr::BROADCAST
+        || is_link_local(address)
+        || !plan.network.machines.has(address.family())
+    {
         return Some(format!("other machines cannot connect to {address}"));
     }
-    let cluster = [plan.network.pods, plan.network.services];
-    if let Some(subnet) = cluster.iter().find(|subnet| subnet.contains(&address)) {
+    let mut cluster = plan.network.pods.iter().chain(plan.network.service_subnets());
+    if let Some(subnet) = cluster.find(|subnet| subnet.contains(&address)) {
         return Some(format!("{address} is in the cluster's own {subnet}"));
     }
-    let machine = plan.machines.iter().find(|machine| machine.address == address)?;
+    let machine = plan.machines.iter().find(|machine| machine.address.includes(address))?;
     let serves_api = machine.parts.contains(&Part::Lb) || machine.parts.contains(&Part::ControlPlane);
     (!serves_api).then(|| format!("machine {} does not serve the API", machine.name))
 }
@@ -311,15 +333,27 @@ fn split_endpoint(text: &str) -> Result<(String, Option<u16>), String> {
         return Err(format!("{text:?}: the API is served with TLS only: use https://"));
     }
     let authority = text.strip_prefix("https://").unwrap_or(text).trim_end_matches('/');
-    let Some((host, port)) = authority.split_once(':') else {
-        return if authority.contains('/') { Err(wrong()) } else { Ok((authority.to_owned(), None)) };
-    };
-    let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(wrong)?;
-    Ok((host.to_owned(), Some(port)))
+    if authority.contains('/') {
+        return Err(wrong());
+    }
+    let (host, port) = split_port(authority);
+    let port = port.map(|port| port.parse().ok().filter(|port| *port != 0).ok_or_else(wrong)).transpose()?;
+    Ok((host.parse::<IpAddr>().map_or(host.to_owned(), |address| address.to_string()), port))
+}
+
+pub(super) fn is_link_local(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}
+
+pub(super) fn gateway_problem(subnets: Dual<IpNet>, gateways: Dual<IpAddr>) -> Option<String> {
+    let is_on_link =
+        |it: IpAddr| subnets.containing(it).is_some() || is_link_local(it) && subnets.has(Family::V6);
+    let gateway = gateways.iter().find(|gateway| !is_on_link(*gateway))?;
+    Some(format!("the gateway {gateway} is not in {}", subnets.joined()))
 }
 
 /// Whether a machine can have this address. Networks with two addresses have no broadcast address (RFC 3021).
-pub(super) fn is_host(network: Ipv4Net, address: Ipv4Addr) -> bool {
-    let is_reserved = address == network.network() || address == network.broadcast();
-    network.contains(&address) && (network.prefix_len() >= 31 || !is_reserved)
+pub(super) fn is_host(network: IpNet, address: IpAddr) -> bool {
+    let is_reserved = address == network.network() || address.is_ipv4() && address == network.broadcast();
+    network.contains(&address) && (network.prefix_len() >= network.max_prefix_len() - 1 || !is_reserved)
 }

@@ -1,6 +1,6 @@
 //! Explains errors of the TOML parser: the value that was refused, and the right form.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use machine_config::kubernetes::Kubernetes;
 use machine_config::machine::Log;
@@ -42,15 +42,18 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
     }
     // Addresses of both families and networks have the same error.
     let before = error.span().and_then(|at| text.get(..at.start)).unwrap_or_default();
-    let is_network = ["machines", "pods", "services", "subnet", "to"]
-        .iter()
-        .any(|key| before.trim_end_matches([' ', '\t', '=']).ends_with(key));
-    if message.contains("IPv4 address syntax") || (message.contains("IP address syntax") && !is_network) {
+    let key = before.rsplit_once('=').unwrap_or_default().0.trim_end();
+    let is_network =
+        ["machines", "pods", "services", "subnet", "to", "workers"].iter().any(|name| key.ends_with(name));
+    if message.contains("IP address syntax") && !is_network {
         return not_an_address(value.trim_matches(['"', '\'']));
     }
     if message.contains("IP address syntax") || message.contains("IP prefix") {
-        let example = value.trim_matches(['"', '\'']).parse::<Ipv4Addr>();
-        let example = example.map_or_else(|_| "10.0.0.0/24".to_owned(), |address| format!("{address}/24"));
+        let example = value.trim_matches(['"', '\'']).parse::<IpAddr>();
+        let example = example.map_or_else(
+            |_| "10.0.0.0/24".to_owned(),
+            |address| format!("{address}/{}", if address.is_ipv4() { 24 } else { 64 }),
+        );
         return format!("{value} is not a network with its prefix length, such as \"{example}\"");
     }
     if message.contains("is not https://HOST") && value.contains('@') {
@@ -68,12 +71,12 @@ fn quoted<'a>(message: &'a str, start: &str) -> Option<&'a str> {
 }
 
 fn not_an_address(text: &str) -> String {
-    match text.parse::<IpAddr>() {
-        Ok(_) => format!("{text:?} is an IPv6 address: machines have IPv4 addresses"),
-        Err(_) if text.contains('/') => {
-            format!("{text:?} has another prefix length than the machines' network: write the address alone")
-        }
-        Err(_) => format!("{text:?} is not an IPv4 address such as \"10.0.0.5\""),
+    if text.contains('/') {
+        format!("{text:?} has another prefix length than the machines' network: write the address alone")
+    } else if text.matches(':').count() > 1 {
+        format!("{text:?} is not an IPv6 address such as \"fd00::5\"")
+    } else {
+        format!("{text:?} is not an IPv4 address such as \"10.0.0.5\"")
     }
 }
 

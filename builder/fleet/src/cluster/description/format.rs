@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use ipnet::{IpNet, Ipv4Net};
 use machine_config::etcd_quota::EtcdQuota;
+use machine_config::families::Dual;
 use machine_config::kubernetes::Kubernetes;
 use machine_config::link::{Bond, NicSelector, Route, Traffic};
 use machine_config::mac::Mac;
@@ -37,7 +38,7 @@ pub(super) struct Description {
     /// with several of them need `virtual-address`, or a load balancer of your own. `endpoint = "api.example"` is short for `host`.
     pub(super) endpoint: Option<WrittenEndpoint>,
     /// The networks of machines, pods and Services must not overlap. [network.md](network.md) explains bonds, VLANs and
-    /// several networks.
+    /// several networks. For [dual stack](ipv6.md), an address or subnet is a list: IPv4, then IPv6.
     pub(super) network: Network,
     /// One section for each machine. Its name, role and address cannot change: remove the machine, and add it again.
     #[serde(rename = "machine", default)]
@@ -96,7 +97,7 @@ pub(super) enum AddonChoice {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct WrittenEndpoint {
-    /// A DNS name or IPv4 address, also as a URL or with a port. Default: `virtual-address`.
+    /// A DNS name or address, also as a URL or with a port. Default: `virtual-address`.
     #[schemars(example = &"api.prod.example")]
     pub(super) host: Option<String>,
     /// Default: 6443, the only port of the cluster's own machines.
@@ -104,8 +105,8 @@ pub(super) struct WrittenEndpoint {
     pub(super) port: Option<u16>,
     /// A free address in the machines' network. One of the machines with the role `lb` has it at any time, or one of the
     /// control planes if there are none.
-    #[schemars(example = &"10.77.0.100")]
-    pub(super) virtual_address: Option<Ipv4Addr>,
+    #[schemars(with = "Option<String>", example = &"10.77.0.100")]
+    pub(super) virtual_address: Option<Dual<IpAddr>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
@@ -114,31 +115,38 @@ pub struct Network {
     /// The network of the machines, with its prefix length.
     #[serde(deserialize_with = "subnet")]
     #[schemars(with = "String", example = &"10.77.0.0/24")]
-    pub machines: Ipv4Net,
+    pub machines: Dual<IpNet>,
     /// Subnets that only workers use. [Their configs stay small](pools.md#many-listed-workers), and nodes accept packets from all
     /// these addresses.
     #[serde(default)]
     #[schemars(with = "Vec<String>", example = ["10.77.0.32/27"])]
-    pub workers: Vec<Ipv4Net>,
-    /// The router. Without one, machines reach only their own network.
-    #[schemars(example = &"10.77.0.1")]
-    pub gateway: Option<Ipv4Addr>,
+    pub workers: Vec<IpNet>,
+    /// The router. Without one, machines reach only their own network. For IPv6, they then follow router advertisements.
+    #[schemars(with = "Option<String>", example = &"10.77.0.1")]
+    pub gateway: Option<Dual<IpAddr>>,
     /// DNS servers, at most 3. Default: those of the DHCP lease, if a machine has one.
     #[serde(default)]
     #[schemars(example = ["10.77.0.1"])]
-    pub resolvers: Vec<Ipv4Addr>,
+    pub resolvers: Vec<IpAddr>,
     /// Addresses or DNS names of SNTP servers. Default: those of the DHCP lease, or else `time.cloudflare.com`.
     #[serde(default)]
     #[schemars(example = ["10.77.0.1", "ntp.example"])]
     pub time_servers: Vec<TimeServer>,
-    /// The subnet of pods. Each node gets a /24 of it, or less if it is smaller than a /22. It cannot change.
+    /// The subnet of pods. It can only [grow](ipv6.md#larger-subnets), or gain IPv6.
     #[serde(default = "pods", deserialize_with = "subnet")]
     #[schemars(with = "String", example = &"10.244.0.0/16")]
-    pub pods: Ipv4Net,
-    /// The subnet of Services: a /24 or larger. It cannot change.
+    pub pods: Dual<IpNet>,
+    /// The prefix length of each node's IPv4 subnet for pods. Default: 24, or more if `pods` is smaller than a /22. It cannot change.
+    #[schemars(example = 25)]
+    pub node_prefix: Option<u8>,
+    /// The subnet of Services: a /24 or larger. It can only gain IPv6.
     #[serde(default = "services", deserialize_with = "subnet")]
     #[schemars(with = "String", example = &"10.96.0.0/16")]
-    pub services: Ipv4Net,
+    pub services: Dual<IpNet>,
+    /// More subnets for Services, when `services` is full. They cannot be removed.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>", example = ["10.97.0.0/16"])]
+    pub more_services: Vec<IpNet>,
     /// The DNS zone of Services and pods. It cannot change.
     #[serde(default = "domain")]
     #[schemars(example = &"cluster.local")]
@@ -175,10 +183,10 @@ pub struct Network {
 pub struct Subnet {
     /// The subnet, with its prefix length.
     #[schemars(with = "String", example = &"10.77.1.0/24")]
-    pub machines: IpNet,
+    pub machines: Dual<IpNet>,
     /// The router to the other subnets.
-    #[schemars(example = &"10.77.1.1")]
-    pub gateway: IpAddr,
+    #[schemars(with = "String", example = &"10.77.1.1")]
+    pub gateway: Dual<IpAddr>,
     /// Default: that of `[network]`.
     #[schemars(example = 11)]
     pub vlan: Option<u16>,
@@ -192,7 +200,7 @@ pub struct Extra {
     pub name: String,
     /// The subnet, with its prefix length.
     #[schemars(with = "String", example = &"10.78.0.0/24")]
-    pub subnet: IpNet,
+    pub subnet: Dual<IpNet>,
     /// Traffic that uses this network instead of the machines': `"pods"`, `"etcd"`, `"node-api"`. The addresses for the
     /// last two cannot change.
     #[serde(default)]
@@ -233,9 +241,9 @@ pub struct PlannedMachine {
     #[serde(skip)]
     pub parts: BTreeSet<Part>,
     /// An address in the machines' network, without prefix length.
-    #[schemars(example = &"10.77.0.41")]
-    pub address: Ipv4Addr,
-    /// `dhcp` if a DHCP server assigns `address`.
+    #[schemars(with = "String", example = &"10.77.0.41")]
+    pub address: Dual<IpAddr>,
+    /// `dhcp` if a DHCP server assigns the IPv4 `address`.
     #[serde(default)]
     #[schemars(example = &"dhcp")]
     pub addressing: PlannedAddressing,
@@ -245,8 +253,8 @@ pub struct PlannedMachine {
     pub mac: Option<Mac>,
     /// Addresses in the networks of `[[network.extra]]`.
     #[serde(default)]
-    #[schemars(example = BTreeMap::from([("storage", "10.78.0.41")]))]
-    pub addresses: BTreeMap<String, IpAddr>,
+    #[schemars(with = "BTreeMap<String, String>", example = BTreeMap::from([("storage", "10.78.0.41")]))]
+    pub addresses: BTreeMap<String, Dual<IpAddr>>,
     /// NICs by network, where they differ from the network's `cards`. A list alone is short for `machines`.
     #[serde(default)]
     #[schemars(example = BTreeMap::from([("machines", ["52:54:00:12:34:56"]), ("storage", ["mlx5_core"])]))]
@@ -354,12 +362,12 @@ impl Default for Etcd {
     }
 }
 
-fn pods() -> Ipv4Net {
-    Ipv4Net::new_assert(Ipv4Addr::new(10, 244, 0, 0), 16)
+fn pods() -> Dual<IpNet> {
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(10, 244, 0, 0), 16)).into()
 }
 
-fn services() -> Ipv4Net {
-    Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 0, 0), 16)
+fn services() -> Dual<IpNet> {
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 0, 0), 16)).into()
 }
 
 fn domain() -> String {
@@ -367,12 +375,12 @@ fn domain() -> String {
 }
 
 /// Also accepts the address of a host and its prefix length.
-fn subnet<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Ipv4Net, D::Error> {
-    Ipv4Net::deserialize(deserializer).map(|subnet| subnet.trunc())
+fn subnet<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Dual<IpNet>, D::Error> {
+    Dual::deserialize(deserializer).map(Dual::trunc)
 }
 
 impl Network {
-    pub fn time_server_addresses(&self) -> Vec<Ipv4Addr> {
+    pub fn time_server_addresses(&self) -> Vec<IpAddr> {
         let address = |server: &TimeServer| match server {
             TimeServer::Address(address) => Some(*address),
             TimeServer::Name(_) => None,

@@ -3,9 +3,11 @@
 //! Lines and columns in later errors stay those of the file.
 
 use std::borrow::Cow;
+use std::net::Ipv6Addr;
 use std::ops::Range;
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
+use machine_config::host::bare_host;
 use machine_config::link::MACHINES;
 use serde::de::DeserializeOwned;
 use toml::Spanned;
@@ -64,14 +66,14 @@ fn is_invisible(c: char) -> bool {
 }
 
 /// The subnets in which machines have addresses.
-fn subnets(document: &DeTable<'_>) -> Vec<Ipv4Net> {
+fn subnets(document: &DeTable<'_>) -> Vec<IpNet> {
     let Some(network) = document.get("network").map(Spanned::get_ref) else { return Vec::new() };
     let lists = ["subnet", "extra"].into_iter().filter_map(|key| network.get(key)?.get_ref().as_array());
     let sections = lists.flat_map(|list| list.iter().map(Spanned::get_ref)).chain([network]);
-    let subnet = |section: &DeValue<'_>| {
-        section.get("machines").or(section.get("subnet"))?.get_ref().as_str()?.parse().ok()
-    };
-    sections.filter_map(subnet).collect()
+    let values = sections.filter_map(|section| section.get("machines").or(section.get("subnet")));
+    let values = values
+        .flat_map(|value| value.get_ref().as_array().map_or(std::slice::from_ref(value), |list| &list[..]));
+    values.filter_map(|value| value.get_ref().as_str()?.parse().ok()).collect()
 }
 
 /// Short forms: `endpoint = "HOST"`, `disk = "/dev/sda"`, `cards = [CARD]`, and a date without quotes.
@@ -139,7 +141,7 @@ fn find_in<'a, 'i>(
 }
 
 /// Corrects a value that was refused. Returns false if its meaning is not clear.
-fn correct(value: &mut Spanned<DeValue<'_>>, message: &str, subnets: &[Ipv4Net]) -> bool {
+fn correct(value: &mut Spanned<DeValue<'_>>, message: &str, subnets: &[IpNet]) -> bool {
     if message.ends_with("expected a sequence") && !value.get_ref().is_array() {
         make_list(value);
         return true;
@@ -147,10 +149,17 @@ fn correct(value: &mut Spanned<DeValue<'_>>, message: &str, subnets: &[Ipv4Net])
     let Some(text) = value.get_ref().as_str() else { return false };
     let mut corrected: String = text.chars().filter(|c| !is_invisible(*c)).collect();
     corrected = corrected.trim().to_owned();
+    if message.contains(" address syntax") {
+        let (address, length) = corrected.split_at(corrected.find('/').unwrap_or(corrected.len()));
+        // The interface behind a link-local address is that of another computer.
+        let zoned = address.split_once('%').filter(|(address, _)| address.parse::<Ipv6Addr>().is_ok());
+        corrected = format!("{}{length}", zoned.map_or(bare_host(address), |(address, _)| address));
+    }
     // `ip address` prints addresses like this.
     if message.contains(" address syntax")
-        && let Ok(subnet) = corrected.parse::<Ipv4Net>()
-        && (subnet.prefix_len() == 32 || subnets.iter().any(|known| known.trunc() == subnet.trunc()))
+        && let Ok(subnet) = corrected.parse::<IpNet>()
+        && (subnet.prefix_len() == subnet.max_prefix_len()
+            || subnets.iter().any(|known| known.trunc() == subnet.trunc()))
     {
         corrected = subnet.addr().to_string();
     }

@@ -7,6 +7,7 @@ mod diagnostics;
 mod disk;
 mod explain;
 mod extensions;
+mod families;
 mod files;
 mod format;
 mod forms;
@@ -77,6 +78,7 @@ impl Plan {
         let (mut description, positions): (Description, _) = forms::read(text)?;
         let mut errors = Diagnostics::new(&positions);
         checks::find_parts(&mut description, &catalog.roles, &mut errors);
+        families::check(&description, &mut errors);
         errors.finish()?;
         let mut errors = Diagnostics::new(&positions);
         checks::disks(&mut description, &mut errors);
@@ -178,7 +180,7 @@ impl Plan {
     pub fn place_of(&self, recipient: &PlannedMachine) -> String {
         let subnets =
             |pool: &PlannedPool| pool.subnets.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        self.pool(recipient.name.as_str()).map_or(recipient.address.to_string(), subnets)
+        self.pool(recipient.name.as_str()).map_or(recipient.address.joined(), subnets)
     }
 
     pub fn with_part(&self, part: Part) -> impl Iterator<Item = &PlannedMachine> {
@@ -199,6 +201,8 @@ pub(crate) fn parse_shipped(text: &str) -> Result<Plan, PlanError> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use machine_config::Span;
 
     use super::*;
@@ -250,7 +254,7 @@ address = "10.77.0.13"
         let plan = parse_shipped(GOOD).unwrap();
         let endpoint = Endpoint { host: "10.77.0.10".to_owned(), port: 6443, virtual_address: None };
         assert_eq!(plan.endpoint, endpoint);
-        assert_eq!(plan.network.pods.to_string(), "10.244.0.0/16");
+        assert_eq!(plan.network.pods.joined(), "10.244.0.0/16");
         assert_eq!(plan.network.domain, "cluster.local");
     }
 
@@ -344,7 +348,7 @@ address = "10.77.0.13"
         let stacked = parse_shipped(crate::cluster::examples::STACKED).unwrap();
         assert_eq!(stacked.with_part(Part::Etcd).count(), 3);
         let single = parse_shipped(crate::cluster::examples::SINGLE).unwrap();
-        assert_eq!(single.endpoint.host, single.machines[0].address.to_string());
+        assert_eq!(single.endpoint.host, single.machines[0].address.joined());
         let ha = parse_shipped(crate::cluster::examples::HA).unwrap();
         assert_eq!(ha.endpoint.url(), "https://10.77.0.100:6443");
         assert_eq!(ha.with_part(Part::Lb).count(), 2);
@@ -387,7 +391,7 @@ address = "10.77.0.13"
         for (host, because) in [
             ("127.0.0.1", "cannot connect"),
             ("0.0.0.0", "cannot connect"),
-            ("api_demo", "neither an IPv4 address nor a DNS name"),
+            ("api_demo", "neither an IP address nor a DNS name"),
             ("10.96.0.1", "is in the cluster's own"),
             ("10.77.0.13", "does not serve the API"),
         ] {
@@ -417,7 +421,7 @@ address = "10.77.0.13"
         let named = shared.replace(" }", ", host = \"api.demo.example\" }");
         let plan = parse_shipped(&GOOD.replacen("[network]", &named, 1)).unwrap();
         assert_eq!(plan.endpoint.url(), "https://api.demo.example:6443");
-        assert_eq!(plan.endpoint.virtual_address, Some([10, 77, 0, 100].into()));
+        assert_eq!(plan.endpoint.virtual_address, Some(IpAddr::from([10, 77, 0, 100]).into()));
     }
 
     #[test]

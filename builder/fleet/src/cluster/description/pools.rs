@@ -1,10 +1,11 @@
 //! `[[pool]]`, and the subnets of workers that other machines need not know one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use images::profile::Roles;
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::IpNet;
+use machine_config::families::{Dual, Family, Ip as _};
 use machine_config::link::Traffic;
 use machine_config::machine::DiskSelector;
 use machine_config::node_label::Taint;
@@ -31,10 +32,10 @@ pub struct PlannedPool {
     /// `worker`, or a role of your own with only that part.
     #[schemars(example = &"worker")]
     pub role: RoleName,
-    /// One or more subnets in which DHCP gives members their addresses. Nodes accept packets from all these addresses.
+    /// One or more subnets in which DHCP, SLAAC or DHCPv6 gives members their addresses. Nodes accept packets from all these addresses.
     #[serde(rename = "subnet")]
     #[schemars(with = "Vec<String>", example = &"10.77.0.128/26")]
-    pub subnets: Vec<Ipv4Net>,
+    pub subnets: Vec<IpNet>,
     /// The most members, including those that have vanished and are not removed yet.
     #[schemars(example = 20)]
     pub max: usize,
@@ -69,7 +70,7 @@ pub struct PlannedPool {
 
 impl PlannedPool {
     /// A member, as if the description listed it.
-    pub fn machine(&self, name: MachineName, address: Ipv4Addr) -> PlannedMachine {
+    pub fn machine(&self, name: MachineName, address: Dual<IpAddr>) -> PlannedMachine {
         PlannedMachine {
             name,
             role: self.role.clone(),
@@ -98,26 +99,21 @@ impl PlannedPool {
 
     /// Stands for all members. Its address only selects the VLAN and the routes.
     pub fn template(&self) -> PlannedMachine {
-        self.machine(self.name.clone(), self.subnets.first().map_or(Ipv4Addr::UNSPECIFIED, Ipv4Net::network))
+        let first = |family| self.subnets.iter().find(|it| it.family() == family).map(IpNet::network);
+        let address = Dual::from_list(&Vec::from_iter(Family::BOTH.into_iter().filter_map(first)));
+        self.machine(self.name.clone(), address.unwrap_or(Family::V4.unspecified().into()))
     }
 
     pub fn for_machines(&self) -> Pool {
         let Self { name, subnets, max, needs_approval, remove_after, labels, taints, .. } = self.clone();
-        Pool {
-            name,
-            subnets: Ipv4Net::aggregate(&subnets),
-            max,
-            needs_approval,
-            remove_after,
-            labels,
-            taints,
-        }
+        Pool { name, subnets: IpNet::aggregate(&subnets), max, needs_approval, remove_after, labels, taints }
     }
 }
 
 pub(super) fn check(plan: &Description, roles: &Roles, errors: &mut Diagnostics<'_>) {
-    let is_extra =
-        |subnet: Ipv4Net| plan.network.extra.iter().any(|extra| extra.subnet.contains(&IpNet::V4(subnet)));
+    let is_extra = |subnet: IpNet| {
+        plan.network.extra.iter().any(|extra| extra.subnet.iter().any(|it| it.contains(&subnet)))
+    };
     for problem in
         plan.network.workers.iter().filter(|it| !is_extra(**it)).filter_map(|it| outside(plan, *it))
     {
@@ -151,12 +147,15 @@ pub(super) fn check(plan: &Description, roles: &Roles, errors: &mut Diagnostics<
 }
 
 fn network_problem(plan: &Description, pool: &PlannedPool) -> Option<String> {
-    let settings = |subnet: &Ipv4Net| {
-        let network = plan.network.of(&pool.machine(pool.name.clone(), subnet.network()));
+    let settings = |subnet: &IpNet| {
+        let network = plan.network.of(&pool.machine(pool.name.clone(), subnet.network().into()));
         (network.link, network.routes)
     };
-    let room: u64 =
-        Ipv4Net::aggregate(&pool.subnets).iter().map(|subnet| 1 << (32 - subnet.prefix_len())).sum();
+    let room = |machines: IpNet| {
+        let own = IpNet::aggregate(&pool.subnets).into_iter().filter(|it| it.family() == machines.family());
+        own.map(|it| 1_u64 << (it.max_prefix_len() - it.prefix_len()).min(32)).sum::<u64>()
+    };
+    let room = plan.network.machines.iter().map(room).min().unwrap_or(0);
     let extra =
         plan.network.extra.iter().find(|extra| extra.carries.iter().any(|kind| *kind != Traffic::Etcd));
     if let Some(problem) = pool.subnets.iter().find_map(|subnet| outside(plan, *subnet)) {
@@ -173,7 +172,7 @@ fn network_problem(plan: &Description, pool: &PlannedPool) -> Option<String> {
 }
 
 /// A typo here would open the firewalls of all nodes.
-fn outside(plan: &Description, subnet: Ipv4Net) -> Option<String> {
+fn outside(plan: &Description, subnet: IpNet) -> Option<String> {
     if subnet != subnet.trunc() {
         return Some(format!(
             "{subnet} would include all of {}: write that, or a longer prefix",

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use machine_config::families::Dual;
 use machine_config::machine::Endpoint;
 use toml::Table;
 
@@ -18,20 +19,20 @@ pub(super) fn check(
     errors: &mut Diagnostics<'_>,
 ) {
     let ranges = metallb.and_then(|settings| settings.get("addresses")).and_then(toml::Value::as_array);
-    let subnets =
-        [(plan.network.pods, "pods"), (plan.network.services, "Services")].map(|(subnet, owner)| {
-            (
-                IpAddr::V4(subnet.network()),
-                IpAddr::V4(subnet.broadcast()),
-                format!("{subnet}, the subnet of {owner}"),
-            )
-        });
-    let mut taken = Vec::from(subnets);
+    let subnets = plan
+        .network
+        .pods
+        .iter()
+        .map(|it| (it, "pods"))
+        .chain(plan.network.service_subnets().map(|it| (it, "Services")));
+    let mut taken = Vec::from_iter(
+        subnets.map(|(it, owner)| (it.network(), it.broadcast(), format!("{it}, the subnet of {owner}"))),
+    );
     for pool in &plan.pools {
         let owner = format!("the subnet of pool {}", pool.name);
-        taken.extend(
-            pool.subnets.iter().map(|it| (it.network().into(), it.broadcast().into(), owner.clone())),
-        );
+        // SLAAC needs a whole /64, but uses only addresses that it derives from MAC addresses.
+        let by_dhcp = pool.subnets.iter().filter(|it| it.prefix_len() != 64);
+        taken.extend(by_dhcp.map(|it| (it.network(), it.broadcast(), owner.clone())));
     }
     for range in ranges.into_iter().flatten().filter_map(toml::Value::as_str) {
         let Some((first, last)) = ends(range) else {
@@ -48,13 +49,13 @@ pub(super) fn check(
         let gateway = plan
             .network
             .machine_subnets()
-            .filter_map(|subnet| Some((subnet.gateway?, "the gateway".to_owned())));
+            .filter_map(|subnet| Some((Dual::from(subnet.gateway?), "the gateway".to_owned())));
         let shared = endpoint.virtual_address.map(|address| (address, "the Kubernetes API".to_owned()));
         let extra = plan.machines.iter().flat_map(|machine| {
             machine.addresses.values().map(|address| (*address, format!("machine {}", machine.name)))
         });
-        let own = machines.chain(gateway).chain(shared).map(|(address, owner)| (IpAddr::V4(address), owner));
-        for (address, owner) in own.chain(extra) {
+        let all = machines.chain(gateway).chain(shared).chain(extra);
+        for (address, owner) in all.flat_map(|(both, owner)| both.iter().map(move |it| (it, owner.clone()))) {
             if (first..=last).contains(&address) {
                 errors.add(SETTING, format!("{range} contains {address}, the address of {owner}"));
             }

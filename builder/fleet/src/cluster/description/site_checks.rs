@@ -1,15 +1,15 @@
 //! Checks subnets, extra networks, bonds, VLANs and routes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 use machine_config::Part;
+use machine_config::families::{Dual, Family, Ip as _};
 use machine_config::kubernetes::{NetworkPlugin, VxlanPort};
 use machine_config::link::{Bond, DEFAULT_MTU, Link, MACHINES, NicSelector, Route, Traffic, nic_owners};
 
-use super::checks::is_host;
+use super::checks::{gateway_problem, is_host};
 use super::diagnostics::Diagnostics;
 use super::format::{Description, Network, PlannedMachine};
 
@@ -23,7 +23,7 @@ const NETWORKS_MAX: usize = 256;
 
 pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
     let network = &plan.network;
-    if network.subnets.len() + network.extra.len() > NETWORKS_MAX {
+    if network.subnets.len() + network.extra.len() + network.more_services.len() > NETWORKS_MAX {
         return errors.add("network", format!("use at most {NETWORKS_MAX} subnets and extra networks"));
     }
     overlaps(network, errors);
@@ -46,22 +46,24 @@ pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) {
 /// All subnets of the cluster, each with its purpose and its path in the description.
 pub(super) fn all_subnets(network: &Network) -> Vec<(IpNet, &str, String)> {
     let first = [(network.machines, MACHINES), (network.pods, "pods"), (network.services, "services")];
-    let first = first.into_iter().map(|(subnet, name)| (subnet.into(), name, format!("network.{name}")));
+    let first = first.into_iter().map(|(subnet, name)| (subnet, name, format!("network.{name}")));
     let racks = (0..)
         .zip(&network.subnets)
         .map(|(n, rack)| (rack.machines.trunc(), MACHINES, format!("network.subnet.{n}.machines")));
     let extra = (0..)
         .zip(&network.extra)
         .map(|(n, extra)| (extra.subnet.trunc(), &*extra.name, format!("network.extra.{n}.subnet")));
-    first.chain(racks).chain(extra).collect()
+    let more = network
+        .more_services
+        .iter()
+        .map(|it| (Dual::from(*it), "services", "network.more-services".to_owned()));
+    let all = first.chain(racks).chain(extra).chain(more);
+    all.flat_map(|(both, name, at)| both.iter().map(move |subnet| (subnet, name, at.clone()))).collect()
 }
 
 fn overlaps(network: &Network, errors: &mut Diagnostics<'_>) {
     let all = all_subnets(network);
     for (n, (subnet, name, path)) in all.iter().enumerate() {
-        if subnet.addr().is_ipv6() {
-            errors.add(path, format!("{subnet} is an IPv6 network: machines have IPv4 addresses"));
-        }
         for (earlier, other, _) in all.iter().take(n) {
             if earlier.contains(subnet) || subnet.contains(earlier) {
                 errors
@@ -73,7 +75,7 @@ fn overlaps(network: &Network, errors: &mut Diagnostics<'_>) {
 
 fn subnets(network: &Network, errors: &mut Diagnostics<'_>) {
     numbers("network", network.vlan, network.mtu, errors);
-    if !network.subnets.is_empty() && network.gateway.is_none() {
+    if !network.subnets.is_empty() && network.machines.has(Family::V4) && network.gateway.is_none() {
         errors.add(
             "network.machines",
             "[network] needs a `gateway`, through which machines reach the other subnets",
@@ -82,14 +84,11 @@ fn subnets(network: &Network, errors: &mut Diagnostics<'_>) {
     for (n, subnet) in network.subnets.iter().enumerate() {
         let at = format!("network.subnet.{n}");
         numbers(&at, subnet.vlan.unwrap_or(0), None, errors);
-        if !subnet.machines.contains(&subnet.gateway) {
-            errors.add(
-                &format!("{at}.gateway"),
-                format!("the gateway {} is not in {}", subnet.gateway, subnet.machines),
-            );
+        if let Some(problem) = gateway_problem(subnet.machines, subnet.gateway) {
+            errors.add(&format!("{at}.gateway"), problem);
         }
     }
-    let own: Vec<IpNet> = network.machine_subnets().map(|found| found.subnet.into()).collect();
+    let own: Vec<IpNet> = network.machine_subnets().map(|found| found.subnet).collect();
     routes("network", &network.routes, &own, network, errors);
 }
 
@@ -110,7 +109,7 @@ fn extra_networks(plan: &Description, errors: &mut Diagnostics<'_>) {
             );
         }
         numbers(&at, extra.vlan, extra.mtu, errors);
-        routes(&at, &extra.routes, &[extra.subnet], &plan.network, errors);
+        routes(&at, &extra.routes, &Vec::from_iter(extra.subnet.iter()), &plan.network, errors);
     }
 }
 
@@ -127,9 +126,11 @@ fn numbers(at: &str, vlan: u16, mtu: Option<u32>, errors: &mut Diagnostics<'_>) 
 fn routes(at: &str, routes: &[Route], own: &[IpNet], network: &Network, errors: &mut Diagnostics<'_>) {
     for (n, Route { to, via }) in routes.iter().enumerate() {
         let from = own.iter().filter(|subnet| via.is_none_or(|via| subnet.contains(&via)));
-        let mut direct = from.clone().copied().chain([network.pods.into(), network.services.into()]);
-        let problem = if to.addr().is_ipv6() {
-            format!("{to} is an IPv6 network: machines have IPv4 addresses")
+        let mut direct = from.clone().copied().chain(network.pods.iter()).chain(network.service_subnets());
+        let problem = if own.iter().all(|subnet| subnet.family() != to.family()) {
+            format!("this network has no {} subnet", to.family())
+        } else if let Some(via) = via.filter(|via| via.family() != to.family()) {
+            format!("{to} and {via} are of different families")
         } else if to.prefix_len() == 0 {
             "the default route is the `gateway` of [network]".to_owned()
         } else if let Some(via) = via.filter(|_| from.count() == 0) {
@@ -146,14 +147,19 @@ fn routes(at: &str, routes: &[Route], own: &[IpNet], network: &Network, errors: 
 fn addresses(plan: &Description, errors: &mut Diagnostics<'_>) {
     let (mut owners, mut macs) = (BTreeMap::new(), BTreeMap::new());
     for (n, machine) in plan.machines.iter().enumerate() {
-        for (name, address) in &machine.addresses {
+        for (name, both, address) in
+            machine.addresses.iter().flat_map(|(name, both)| both.iter().map(move |it| (name, both, it)))
+        {
             let subnet =
                 plan.network.extra.iter().find(|extra| extra.name == *name).map(|extra| extra.subnet);
-            let problem = match (subnet, *address, owners.insert(address, &machine.name)) {
+            let problem = match (subnet, owners.insert(address, &machine.name)) {
                 (None, ..) => format!("no [[network.extra]] has the name {name}"),
                 (.., Some(other)) => format!("{address} is already the address of machine {other}"),
-                (Some(IpNet::V4(subnet)), IpAddr::V4(address), _) if is_host(subnet, address) => continue,
-                (Some(subnet), ..) => format!("{address} is not a host address in {subnet}"),
+                (Some(subnet), _) if subnet.families() != both.families() => {
+                    format!("the machine needs an address in each of {}", subnet.joined())
+                }
+                (Some(subnet), _) if subnet.iter().any(|subnet| is_host(subnet, address)) => continue,
+                (Some(subnet), _) => format!("{address} is not a host address in {}", subnet.joined()),
             };
             errors.add(&format!("machine.{n}.addresses.{name}"), problem);
         }

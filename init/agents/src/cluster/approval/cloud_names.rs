@@ -1,7 +1,5 @@
 //! A cloud's controller manager gives Nodes more names and addresses, and their kubelets request certificates for all.
 
-use std::net::IpAddr;
-
 use machine_config::machine::{Cluster, Machine};
 use machine_config::name::is_domain;
 use trust::pki::Request;
@@ -16,11 +14,15 @@ pub(super) fn remove_harmless(cluster: &Cluster, request: &mut Request) {
             || name.parse().is_ok_and(|name| cluster.machine_or_member(&name).is_some())
     });
     request.addresses.retain(|address| {
-        let IpAddr::V4(address) = address.to_canonical() else { return address.is_loopback() };
+        let address = address.to_canonical();
+        let mut subnets = cluster
+            .pod_subnet
+            .iter()
+            .chain(cluster.service_subnet.iter())
+            .chain(cluster.more_services.iter().copied());
         address.is_loopback()
-            || address.to_string() == cluster.endpoint.host
-            || Some(address) == cluster.endpoint.virtual_address
-            || [cluster.pod_subnet, cluster.service_subnet].iter().any(|subnet| subnet.contains(&address))
+            || cluster.endpoint.addresses().any(|api| api == address)
+            || subnets.any(|subnet| subnet.contains(&address))
             || cluster.is_for_workers(address)
             || cluster.machines.iter().flat_map(Machine::addresses).any(|listed| listed == address)
     });

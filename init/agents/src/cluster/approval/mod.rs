@@ -167,7 +167,8 @@ fn approve(
         cloud_names::remove_harmless(cluster, &mut checked);
     }
     if cluster.pool_of(name).is_some() {
-        let address = roster.address(name).filter(|own| checked.addresses.iter().all(|asked| asked == own));
+        let address =
+            roster.address(name).filter(|own| checked.addresses.iter().all(|asked| own.includes(*asked)));
         machine.address = address.ok_or_else(|| DenialReason::NoMember(name.to_owned()))?;
     }
     check_names(&checked, machine, kind)?;
@@ -282,8 +283,7 @@ fn check_names(request: &Request, machine: &Machine, kind: Kind) -> Result<(), D
     if let Some(foreign) = request.dns_names.iter().find(|name| *name != machine.name.as_str()) {
         return Err(DenialReason::ForeignName(foreign.clone()));
     }
-    let own = IpAddr::from(machine.address);
-    match request.addresses.iter().find(|address| **address != own) {
+    match request.addresses.iter().find(|address| !machine.address.includes(**address)) {
         Some(foreign) => Err(DenialReason::ForeignAddress(*foreign)),
         None => Ok(()),
     }

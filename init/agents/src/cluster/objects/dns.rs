@@ -3,7 +3,7 @@
 //! It forwards to the machine's resolvers by address, because it does not start if the pod's resolv.conf is empty.
 //! People add to its configuration with a ConfigMap `coredns-custom`, or edit the Corefile, as Kubernetes' docs say.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use machine_config::{MachineConfig, Part};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ const NAME: &str = "coredns";
 /// Has the keys of the ConfigMaps `coredns` and `coredns-custom` as files.
 const DIRECTORY: &str = "/etc/coredns";
 
-pub(super) fn objects(config: &MachineConfig, resolvers: &[Ipv4Addr]) -> Vec<Object> {
+pub(super) fn objects(config: &MachineConfig, resolvers: &[IpAddr]) -> Vec<Object> {
     let corefile = |import| corefile(&config.cluster.domain, resolvers, import);
     let files = json!({
         "Corefile": corefile(Import::Custom),
@@ -63,7 +63,7 @@ enum Import {
     Custom,
 }
 
-fn corefile(domain: &str, resolvers: &[Ipv4Addr], import: Import) -> String {
+fn corefile(domain: &str, resolvers: &[IpAddr], import: Import) -> String {
     let import = |indent, files| match import {
         Import::Nothing => String::new(),
         Import::Custom => format!("{indent}import {DIRECTORY}/*.{files}\n"),

@@ -6,11 +6,12 @@ mod dns;
 mod rights;
 pub(super) mod token;
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
+use ipnet::IpNet;
 use machine_config::MachineConfig;
 use machine_config::machine::ControlPlaneConfig;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Object {
@@ -38,7 +39,7 @@ impl Object {
 }
 
 /// Returns all objects. The cluster's DNS forwards other names to `resolvers`.
-pub(super) fn all(config: &MachineConfig, plane: &ControlPlaneConfig, resolvers: &[Ipv4Addr]) -> Vec<Object> {
+pub(super) fn all(config: &MachineConfig, plane: &ControlPlaneConfig, resolvers: &[IpAddr]) -> Vec<Object> {
     let mut objects = rights::for_joining();
     if !config.cluster.pools.is_empty() {
         objects.extend(rights::for_pools());
@@ -47,6 +48,7 @@ pub(super) fn all(config: &MachineConfig, plane: &ControlPlaneConfig, resolvers:
     objects.extend(rights::for_members());
     objects.extend(dns::objects(config, resolvers));
     objects.extend(rights::for_upgraders());
+    objects.extend(config.cluster.more_services.iter().map(service_cidr));
     objects
 }
 
@@ -54,6 +56,17 @@ pub(super) fn all(config: &MachineConfig, plane: &ControlPlaneConfig, resolvers:
 fn object(collection: &str, body: Value) -> Object {
     let name = body.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
     Object { path: format!("{collection}/{name}"), body, editable: None }
+}
+
+fn service_cidr(subnet: &IpNet) -> Object {
+    let name = format!("slipway-{subnet}").replace(['.', ':', '/'], "-");
+    let body = json!({
+        "apiVersion": "networking.k8s.io/v1",
+        "kind": "ServiceCIDR",
+        "metadata": { "name": name },
+        "spec": { "cidrs": [subnet] },
+    });
+    object("/apis/networking.k8s.io/v1/servicecidrs", body)
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! Decides whether a machine may join a pool. Pure.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use machine_config::MachineName;
+use machine_config::families::Dual;
 use machine_config::machine::{BootstrapToken, Cluster, Machine};
 use trust::pki::Request;
 
@@ -13,7 +14,7 @@ use super::Roster;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::cluster) struct Claim {
     pub name: MachineName,
-    pub address: Ipv4Addr,
+    pub address: Dual<IpAddr>,
 }
 
 /// None of these is final, because the roster and the config change.
@@ -45,11 +46,11 @@ pub(in crate::cluster) struct Admission {
 
 impl Claim {
     pub(in crate::cluster) fn of(request: &Request) -> Option<Self> {
-        let ([name], [IpAddr::V4(address)]) = (&request.common_names[..], &request.addresses[..]) else {
+        let [name] = &request.common_names[..] else {
             return None;
         };
         machine_config::pool::split(name).filter(|(_, id)| *id == request.member_id)?;
-        Some(Self { name: name.parse().ok()?, address: *address })
+        Some(Self { name: name.parse().ok()?, address: Dual::from_list(&request.addresses).ok()? })
     }
 }
 
@@ -69,13 +70,12 @@ pub(in crate::cluster) fn admit(
     if !(has_token || is_known && user == format!("system:node:{name}")) {
         return Err(Obstacle::Token);
     }
-    if !pool.has_address(*address) {
+    if !address.iter().all(|address| pool.has_address(address)) {
         return Err(Obstacle::OutsidePool);
     }
     // A kubelet's server certificate has the same CA as the API server's.
     let listed = cluster.machines.iter().flat_map(Machine::addresses);
-    let api = [cluster.endpoint.virtual_address, cluster.endpoint.host.parse().ok()];
-    if listed.chain(api.into_iter().flatten()).any(|reserved| reserved == *address) {
+    if listed.chain(cluster.endpoint.addresses()).any(|reserved| address.includes(reserved)) {
         return Err(Obstacle::Reserved);
     }
     if !is_known && roster.data.keys().filter(|member| pool.has_name(member)).count() >= pool.max {
@@ -86,12 +86,18 @@ pub(in crate::cluster) fn admit(
     }
     let (mut admission, before) = (Admission::default(), roster.address(name.as_str()));
     if before != Some(*address) {
-        let holders = roster.data.keys().filter(|member| roster.address(member) == Some(*address));
+        let shares = |held: Dual<IpAddr>| held.iter().any(|held| address.includes(held));
+        let holders = roster
+            .data
+            .keys()
+            .filter(|member| *member != name.as_str() && roster.address(member).is_some_and(shares));
+        // A member that only gains or loses IPv6 goes on running.
+        let before = before.filter(|before| before.first != address.first);
         admission.displaced =
             holders.filter_map(|it| it.parse().ok()).chain(before.map(|_| name.clone())).collect();
         admission.entries =
             admission.displaced.iter().map(|member| (member.to_string(), String::new())).collect();
-        admission.entries.insert(name.to_string(), address.to_string());
+        admission.entries.insert(name.to_string(), address.joined());
     }
     Ok(admission)
 }
@@ -120,7 +126,7 @@ mod tests {
         config.cluster.pools[0].needs_approval = needs_approval;
         config.cluster.endpoint.host = "10.77.0.100".to_owned();
         roster.data = members.iter().map(|(name, address)| (name.to_string(), address.to_string())).collect();
-        let claim = Claim { name: A.parse().unwrap(), address: [10, 77, 0, host].into() };
+        let claim = Claim { name: A.parse().unwrap(), address: IpAddr::from([10, 77, 0, host]).into() };
         admit(&config.cluster, &config.parts.control_plane.unwrap().node_tokens, &roster, user, &claim)
     }
 
@@ -129,7 +135,7 @@ mod tests {
         let own =
             member::generate("web", Validity::starting(made(), Duration::from_hours(1)).unwrap()).unwrap();
         let claim = |name: &str| {
-            let request = member::request(&own.key, name, [10, 77, 0, 50].into()).unwrap();
+            let request = member::request(&own.key, name, [[10, 77, 0, 50].into()]).unwrap();
             Claim::of(&Request::from_pem(request.as_bytes()).unwrap())
         };
         assert!(claim(&CertInfo::from_pem(&own.certificate).unwrap().common_name).is_some());

@@ -2,8 +2,9 @@
 //! maximum, or give an address twice.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
+use machine_config::families::Dual;
 use machine_config::pool::ROSTER;
 use serde::Deserialize;
 use serde_json::json;
@@ -15,7 +16,7 @@ use crate::cluster::replies::Metadata;
 #[serde(default)]
 pub(crate) struct Roster {
     metadata: Metadata,
-    /// The address by name. Empty for a member without one.
+    /// The addresses by name, with a comma between the families. Empty for a member without one.
     pub data: BTreeMap<String, String>,
 }
 
@@ -24,7 +25,7 @@ impl Roster {
         Ok(api.find(ROSTER).await?.unwrap_or_default())
     }
 
-    pub(crate) fn address(&self, member: &str) -> Option<Ipv4Addr> {
+    pub(crate) fn address(&self, member: &str) -> Option<Dual<IpAddr>> {
         self.data.get(member)?.parse().ok()
     }
 

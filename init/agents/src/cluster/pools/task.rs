@@ -68,7 +68,7 @@ async fn observe(api: &mut Api, silences: &mut Silences) -> Result<(Roster, ByNa
 fn publish(roster: &Roster, silences: &Silences, waiting: Vec<Applicant>) {
     let member = |name: &String| Member {
         name: name.clone(),
-        address: roster.address(name),
+        address: roster.address(name).map(|address| address.first),
         state: silences.state(name, Instant::now()),
     };
     let list = Members {

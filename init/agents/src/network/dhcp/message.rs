@@ -242,7 +242,7 @@ fn routes(mut data: &[u8]) -> Option<Vec<Route>> {
         let to = Ipv4Net::new(octets.into(), *prefix).ok()?.trunc();
         // RFC 3442: 0.0.0.0 stands for a destination on the link.
         let via = Some(Ipv4Addr::from(*router)).filter(|router| !router.is_unspecified());
-        routes.push(Route { to, via });
+        routes.push(Route { to: to.into(), via: via.map(Into::into) });
         data = rest;
     }
     Some(routes)

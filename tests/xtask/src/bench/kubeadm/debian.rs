@@ -1,7 +1,7 @@
 //! kubeadm's side of the comparison: the steps of its guides for high availability and upgrades, over SSH.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -21,7 +21,7 @@ use crate::bench::ha::events::Lab;
 use crate::repro::make_empty;
 use crate::run::{quiet, slipway};
 
-const API: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 77, 0, 100), 6443);
+const API: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 77, 0, 100)), 6443);
 const KUBECTL: &str = "kubectl --kubeconfig /etc/kubernetes/admin.conf";
 /// User-mode Linux has one CPU, and no modules that kubeadm could look for.
 const IGNORED: &str = "--ignore-preflight-errors NumCPU,SystemVerification";
@@ -58,7 +58,7 @@ impl Debian {
     fn ssh(&self, lab: &str, machine: &str, script: &str) -> Result<String> {
         let address =
             self.spec.machines.iter().find(|spec| spec.name == machine).context("no such machine")?.address;
-        let forward = self.labs.open(&lab.parse()?)?.forward(SocketAddrV4::new(address, 22))?;
+        let forward = self.labs.open(&lab.parse()?)?.forward(SocketAddr::new(address, 22))?;
         let mut ssh = Command::new("ssh");
         ssh.args(["-F", "none", "-i"]).arg(self.work.join("key")).args(["-p", &forward.port().to_string()]);
         // The port leads to a machine of this lab only.

@@ -1,6 +1,6 @@
 //! Scans all TCP ports of machines from an address outside the cluster, with the NIC of the second load balancer.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context, Result};
 use e2e::scanner::{Answer, Host, Scanner, switch_port};
@@ -10,7 +10,7 @@ use super::by_role;
 use crate::bench::ha::events::Lab;
 
 const STOPPED: &str = "lb2";
-const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 200);
+const OUTSIDE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 200));
 /// More packets at once would overflow the queue of a NIC.
 const BURST: usize = 32;
 

@@ -1,0 +1,179 @@
+//! Gives each Node an IPv6 subnet for its pods. Kubernetes cannot change a Node's subnets, so the Node is replaced.
+//!
+//! A ConfigMap has a copy of the Node from before its deletion until its machine has rebooted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, Result, bail};
+use hyper::StatusCode;
+use ipnet::{IpNet, Ipv6Net};
+use machine_config::families::Dual;
+use node_api::request::EndRequest;
+use serde_json::{Value, json};
+
+use super::reboot::reboot_after;
+use super::{Failure, Fleet, Goal, Report};
+use crate::kubernetes::Kubernetes;
+use crate::kubernetes::objects::Node;
+use crate::node::Machine;
+
+const NODES: &str = "/api/v1/nodes";
+const COPIES: &str = "/api/v1/namespaces/kube-system/configmaps";
+/// The label of the copies, and the start of their names.
+const COPY: &str = "slipway-node";
+
+pub(crate) async fn convert_all(
+    fleet: &Fleet,
+    api: &Kubernetes,
+    pods: Dual<IpNet>,
+    say: &dyn Fn(&str, Result<String, String>),
+) -> Result<()> {
+    let Some(IpNet::V6(pods)) = pods.second else { return Ok(()) };
+    let names = pending(fleet, api).await?;
+    if names.is_empty() {
+        return Ok(());
+    }
+    fleet.progress.note("step 3 of 3: IPv6 for the pods of each node");
+    let end = EndRequest { reason: Some("its pods get IPv6".to_owned()), ..EndRequest::default() };
+    let change = async |machine: &Machine| {
+        reboot_after(replace(api, &machine.name, pods), fleet, machine, &end).await?;
+        api.delete(&format!("{COPIES}/{COPY}-{}", machine.name)).await.context("deleting the Node's copy")?;
+        say(&machine.name, Ok("has rebooted, and its pods have IPv6".to_owned()));
+        Ok::<_, Failure>(())
+    };
+    let mut report = Report::default();
+    let outcome = fleet.roll_out(&Goal::Once(names, 1), change, &mut report).await;
+    report.failed.iter().for_each(|(name, error)| say(name, Err(format!("{error:#}"))));
+    report.postponed.iter().for_each(|it| say(&it.machine, Err(it.why.clone())));
+    outcome?;
+    let left = Vec::from_iter(pending(fleet, api).await?);
+    if !left.is_empty() {
+        bail!("pods have only IPv4 on {}", left.join(", "));
+    }
+    Ok(())
+}
+
+async fn pending(fleet: &Fleet, api: &Kubernetes) -> Result<BTreeSet<String>> {
+    let single = api.nodes().await?.into_iter().filter(|node| node.spec.pod_cidrs.len() == 1);
+    let names = single.map(|node| node.metadata.name).chain(copies(api).await?.into_keys());
+    Ok(names.filter(|name| fleet.target.find(name).is_ok()).collect())
+}
+
+async fn copies(api: &Kubernetes) -> Result<BTreeMap<String, Value>> {
+    let list = api.get(&format!("{COPIES}?labelSelector={COPY}")).await?;
+    let read = |copy: &Value| {
+        let node: Value = serde_json::from_str(copy["data"]["node"].as_str()?).ok()?;
+        Some((node["metadata"]["name"].as_str()?.to_owned(), node))
+    };
+    let copies: Option<_> = list["items"].as_array().into_iter().flatten().map(read).collect();
+    copies.with_context(|| format!("a ConfigMap with the label {COPY} has no Node"))
+}
+
+async fn replace(api: &Kubernetes, name: &str, pods: Ipv6Net) -> Result<()> {
+    let (nodes, path) = (api.nodes().await?, format!("{NODES}/{name}"));
+    let mut node = api.get(&path).await?;
+    let Some(subnets) = node["spec"]["podCIDRs"].as_array_mut().filter(|subnets| subnets.len() == 1) else {
+        return Ok(());
+    };
+    subnets.push(json!(last_free(pods, &nodes).with_context(|| format!("{pods} has no free /64"))?));
+    if node["metadata"]["finalizers"].is_array() {
+        bail!("the Node cannot be replaced with the finalizers {}", node["metadata"]["finalizers"]);
+    }
+    for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields"] {
+        node["metadata"][field].take();
+    }
+    let metadata = json!({ "name": format!("{COPY}-{name}"), "labels": { COPY: "" } });
+    api.delete(&format!("{COPIES}/{COPY}-{name}")).await?;
+    create(api, COPIES, &json!({ "metadata": metadata, "data": { "node": node.to_string() } }))
+        .await
+        .context("saving the Node")?;
+    api.delete(&path).await.context("deleting the Node")?;
+    create(api, NODES, &node).await.context("creating the Node again")
+}
+
+/// A repeated request may find the object of its first attempt.
+async fn create(api: &Kubernetes, collection: &str, object: &Value) -> Result<()> {
+    match api.create(collection, object).await {
+        Err(error) if !error.has_status(StatusCode::CONFLICT) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// The controller manager counts from the other end, for nodes that join meanwhile.
+fn last_free(pods: Ipv6Net, nodes: &[Node]) -> Option<IpNet> {
+    let used: BTreeSet<&IpNet> = nodes.iter().flat_map(|node| &node.spec.pod_cidrs).collect();
+    pods.subnets(64).ok()?.map(IpNet::V6).filter(|subnet| !used.contains(subnet)).last()
+}
+
+/// Brings back the Nodes that an interrupted run has deleted.
+pub(crate) async fn restore(fleet: &Fleet) -> Result<()> {
+    let Some(api) = &fleet.api else { return Ok(()) };
+    let names = Vec::from_iter(copies(api).await?.into_keys());
+    let all = async {
+        for (name, saved) in copies(api).await? {
+            restore_one(api, &name, saved).await.with_context(|| format!("restoring the Node {name}"))?;
+        }
+        Ok(())
+    };
+    if names.is_empty() { Ok(()) } else { fleet.locked(&names, all).await }
+}
+
+async fn restore_one(api: &Kubernetes, name: &str, mut saved: Value) -> Result<()> {
+    // Another node may have got the subnets by now. Peers learn new ones only when flannel's annotations change.
+    saved["spec"]["podCIDR"].take();
+    saved["spec"]["podCIDRs"].take();
+    if let Some(annotations) = saved["metadata"]["annotations"].as_object_mut() {
+        annotations.retain(|key, _| !key.starts_with("flannel.alpha.coreos.com/"));
+    }
+    let path = format!("{NODES}/{name}");
+    match api.get(&path).await {
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) => create(api, NODES, &saved).await,
+        // After a reboot, the kubelet has created a bare Node.
+        present => Ok(api.merge(&path, &missing(&saved, &present?)).await.map(drop)?),
+    }
+}
+
+/// A patch with the labels, annotations, taints and cordon of `saved` that `present` lacks.
+fn missing(saved: &Value, present: &Value) -> Value {
+    let entries = |field: &str| {
+        let all = saved["metadata"][field].as_object().cloned().unwrap_or_default();
+        Value::from_iter(all.into_iter().filter(|(key, _)| present["metadata"][field].get(key).is_none()))
+    };
+    let [old, mut taints] =
+        [saved, present].map(|node| node["spec"]["taints"].as_array().cloned().unwrap_or_default());
+    for taint in old {
+        let is_condition = taint["key"].as_str().is_some_and(|key| key.starts_with("node.kubernetes.io/"));
+        if !is_condition
+            && taints.iter().all(|it| (&it["key"], &it["effect"]) != (&taint["key"], &taint["effect"]))
+        {
+            taints.push(taint);
+        }
+    }
+    let is_cordoned = [saved, present].iter().any(|node| node["spec"]["unschedulable"] == true);
+    json!({
+        "metadata": { "labels": entries("labels"), "annotations": entries("annotations") },
+        "spec": { "taints": taints, "unschedulable": is_cordoned },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kubernetes::objects::of;
+
+    #[test]
+    fn a_subnet_is_given_once() {
+        let nodes = [of(&json!({ "spec": { "podCIDRs": ["10.244.0.0/24", "fd00:0:0:ff::/64"] } }))];
+        assert_eq!(last_free("fd00::/56".parse().unwrap(), &nodes), "fd00:0:0:fe::/64".parse().ok());
+        assert_eq!(last_free("fd00:0:0:ff::/64".parse().unwrap(), &nodes), None);
+    }
+
+    #[test]
+    fn a_bare_node_gets_the_operators_settings_back_and_keeps_newer_ones() {
+        let taints = json!([{ "key": "gpu" }, { "key": "node.kubernetes.io/not-ready" }]);
+        let saved = json!({ "metadata": { "labels": { "a": "1", "b": "1" } }, "spec": { "taints": taints } });
+        let patch = missing(&saved, &json!({ "metadata": { "labels": { "b": "2" } } }));
+        assert_eq!(patch["metadata"]["labels"], json!({ "a": "1" }));
+        assert_eq!(patch["spec"]["taints"], json!([{ "key": "gpu" }]));
+    }
+}
