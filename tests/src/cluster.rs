@@ -49,8 +49,7 @@ impl Cluster {
         make(&file.to_string_lossy(), &files)?;
         let started = Instant::now();
         cli::run([&["lab", "up", &cluster.lab, "--cluster", &files], options].concat())?;
-        let machines = description.matches("[[machine]]").count();
-        println!("boot of a cluster with {machines} machines: {} s", started.elapsed().as_secs());
+        println!("boot of the cluster: {} s", started.elapsed().as_secs());
         Ok(cluster)
     }
 

@@ -170,7 +170,7 @@ impl<'de, T: Ip + Deserialize<'de>> Visitor<'de> for ValueOrList<T> {
     }
 }
 
-/// The address at position `n` of a subnet, whose own address has position 0.
+/// The address at position `n` of a subnet. The network address has position 0.
 pub fn nth_address(subnet: IpNet, n: u32) -> IpAddr {
     match subnet.network() {
         IpAddr::V4(start) => Ipv4Addr::from(start.to_bits().saturating_add(n)).into(),
@@ -182,6 +182,10 @@ pub fn nth_address(subnet: IpNet, n: u32) -> IpAddr {
 pub fn slaac_address(prefix: Ipv6Addr, [a, b, c, d, e, f]: [u8; 6]) -> Ipv6Addr {
     let id = u64::from_be_bytes([a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
     (prefix.to_bits() >> 64 << 64 | u128::from(id)).into()
+}
+
+pub fn is_link_local(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ fn ports(labs: &Labs, name: &LabName) -> Option<LabPorts> {
     Some(LabPorts {
         machines: status.forwards.iter().filter_map(machine).collect(),
         kubernetes: status.forwards.iter().find(|forward| forward.name == setup::API).map(|api| api.host),
-        addresses: status.forwards.iter().map(|forward| (forward.target.into(), forward.host)).collect(),
+        addresses: status.forwards.iter().map(|forward| (forward.target, forward.host)).collect(),
     })
 }
 

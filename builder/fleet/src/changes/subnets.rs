@@ -1,7 +1,7 @@
 //! Gives a running cluster IPv6 or larger subnets. Each step follows from the configs and the Nodes, so a second run
 //! continues the first.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use machine_config::MachineConfig;
 
 use super::Cluster;
@@ -31,21 +31,23 @@ impl Cluster<'_> {
         if self.plan.network.pods.second.is_none() {
             return self.apply(configs).await;
         }
-        if self.gains_ipv6() {
+        let converts = self.gains_ipv6();
+        if converts {
             self.around.progress.note("step 1 of 3: IPv6 for machines and their firewalls");
             self.apply_without_ipv6_pods().await?;
             self.around.progress.note("step 2 of 3: IPv6 for the programs of Kubernetes");
             configs = self.new_configs(false)?;
         } else {
-            let mut fleet = self.fleet(&[])?;
-            fleet.check_api().await;
-
             // A machine without its Node does not get healthy.
-            dual_stack::restore(&fleet).await?;
+            dual_stack::restore(&self.fleet(&[])?).await?;
         }
         self.apply(configs).await?;
         let fleet = self.fleet(&[])?;
         let Some(api) = fleet.api.as_ref().filter(|_| !self.lacks_api.get()) else {
+            ensure!(
+                !converts,
+                "step 3 needs the Kubernetes API: when it answers, run slipway cluster apply again"
+            );
             self.around
                 .progress
                 .note("without the Kubernetes API, no Node was checked for IPv6: apply again later");

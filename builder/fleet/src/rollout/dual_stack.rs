@@ -21,6 +21,7 @@ const NODES: &str = "/api/v1/nodes";
 const COPIES: &str = "/api/v1/namespaces/kube-system/configmaps";
 /// The label of the copies, and the start of their names.
 const COPY: &str = "slipway-node";
+const ATTEMPTS: u32 = 20;
 
 pub(crate) async fn convert_all(
     fleet: &Fleet,
@@ -29,6 +30,9 @@ pub(crate) async fn convert_all(
     say: &dyn Fn(&str, Result<String, String>),
 ) -> Result<()> {
     let Some(IpNet::V6(pods)) = pods.second else { return Ok(()) };
+    for gone in copies(api).await?.keys().filter(|name| fleet.target.find(name).is_err()) {
+        delete_copy(api, gone).await?;
+    }
     let names = pending(fleet, api).await?;
     if names.is_empty() {
         return Ok(());
@@ -37,8 +41,9 @@ pub(crate) async fn convert_all(
     let end = EndRequest { reason: Some("its pods get IPv6".to_owned()), ..EndRequest::default() };
     let change = async |machine: &Machine| {
         reboot_after(replace(api, &machine.name, pods), fleet, machine, &end).await?;
-        api.delete(&format!("{COPIES}/{COPY}-{}", machine.name)).await.context("deleting the Node's copy")?;
-        say(&machine.name, Ok("has rebooted, and its pods have IPv6".to_owned()));
+        let subnet = ipv6_subnet(api, &machine.name).await?;
+        delete_copy(api, &machine.name).await?;
+        say(&machine.name, Ok(format!("has rebooted, and its Node has {subnet}")));
         Ok::<_, Failure>(())
     };
     let mut report = Report::default();
@@ -60,7 +65,10 @@ async fn pending(fleet: &Fleet, api: &Kubernetes) -> Result<BTreeSet<String>> {
 }
 
 async fn copies(api: &Kubernetes) -> Result<BTreeMap<String, Value>> {
-    let list = api.get(&format!("{COPIES}?labelSelector={COPY}")).await?;
+    saved_nodes(&api.get(&format!("{COPIES}?labelSelector={COPY}")).await?)
+}
+
+fn saved_nodes(list: &Value) -> Result<BTreeMap<String, Value>> {
     let read = |copy: &Value| {
         let node: Value = serde_json::from_str(copy["data"]["node"].as_str()?).ok()?;
         Some((node["metadata"]["name"].as_str()?.to_owned(), node))
@@ -69,11 +77,23 @@ async fn copies(api: &Kubernetes) -> Result<BTreeMap<String, Value>> {
     copies.with_context(|| format!("a ConfigMap with the label {COPY} has no Node"))
 }
 
+async fn delete_copy(api: &Kubernetes, name: &str) -> Result<()> {
+    api.delete(&format!("{COPIES}/{COPY}-{name}"))
+        .await
+        .with_context(|| format!("deleting the copy of the Node {name}"))
+}
+
+async fn ipv6_subnet(api: &Kubernetes, name: &str) -> Result<IpNet> {
+    let node: Node = api.read(&format!("{NODES}/{name}")).await?;
+    node.spec.pod_cidrs.get(1).copied().context("its Node has no IPv6 subnet after the reboot")
+}
+
 async fn replace(api: &Kubernetes, name: &str, pods: Ipv6Net) -> Result<()> {
     let (nodes, path) = (api.nodes().await?, format!("{NODES}/{name}"));
     let mut node = api.get(&path).await?;
     let Some(subnets) = node["spec"]["podCIDRs"].as_array_mut().filter(|subnets| subnets.len() == 1) else {
-        return Ok(());
+        let Some(saved) = copies(api).await?.remove(name) else { return Ok(()) };
+        return restore_one(api, name, saved).await;
     };
     subnets.push(json!(last_free(pods, &nodes).with_context(|| format!("{pods} has no free /64"))?));
     if node["metadata"]["finalizers"].is_array() {
@@ -83,12 +103,14 @@ async fn replace(api: &Kubernetes, name: &str, pods: Ipv6Net) -> Result<()> {
         node["metadata"][field].take();
     }
     let metadata = json!({ "name": format!("{COPY}-{name}"), "labels": { COPY: "" } });
-    api.delete(&format!("{COPIES}/{COPY}-{name}")).await?;
+    delete_copy(api, name).await?;
     create(api, COPIES, &json!({ "metadata": metadata, "data": { "node": node.to_string() } }))
         .await
         .context("saving the Node")?;
     api.delete(&path).await.context("deleting the Node")?;
-    create(api, NODES, &node).await.context("creating the Node again")
+    create(api, NODES, &node).await.context("creating the Node again")?;
+    // The kubelet may have been faster.
+    restore_one(api, name, node).await
 }
 
 /// A repeated request may find the object of its first attempt.
@@ -108,9 +130,12 @@ fn last_free(pods: Ipv6Net, nodes: &[Node]) -> Option<IpNet> {
 /// Brings back the Nodes that an interrupted run has deleted.
 pub(crate) async fn restore(fleet: &Fleet) -> Result<()> {
     let Some(api) = &fleet.api else { return Ok(()) };
-    let names = Vec::from_iter(copies(api).await?.into_keys());
+    // One attempt, because this `apply` may be the repair of the API. The copies stay until `replace` has used them.
+    let Ok(list) = api.read_once(&format!("{COPIES}?labelSelector={COPY}")).await else { return Ok(()) };
+    let names =
+        Vec::from_iter(saved_nodes(&list)?.into_keys().filter(|name| fleet.target.find(name).is_ok()));
     let all = async {
-        for (name, saved) in copies(api).await? {
+        for (name, saved) in copies(api).await?.into_iter().filter(|(name, _)| names.contains(name)) {
             restore_one(api, &name, saved).await.with_context(|| format!("restoring the Node {name}"))?;
         }
         Ok(())
@@ -126,11 +151,17 @@ async fn restore_one(api: &Kubernetes, name: &str, mut saved: Value) -> Result<(
         annotations.retain(|key, _| !key.starts_with("flannel.alpha.coreos.com/"));
     }
     let path = format!("{NODES}/{name}");
-    match api.get(&path).await {
-        Err(error) if error.has_status(StatusCode::NOT_FOUND) => create(api, NODES, &saved).await,
-        // After a reboot, the kubelet has created a bare Node.
-        present => Ok(api.merge(&path, &missing(&saved, &present?)).await.map(drop)?),
+    for _ in 0..ATTEMPTS {
+        let outcome = match api.get(&path).await {
+            Err(error) if error.has_status(StatusCode::NOT_FOUND) => api.create(NODES, &saved).await,
+            // After a reboot, the kubelet has created a bare Node.
+            present => api.merge(&path, &missing(&saved, &present?)).await,
+        };
+        if !outcome.as_ref().is_err_and(|error| error.has_status(StatusCode::CONFLICT)) {
+            return Ok(outcome.map(drop)?);
+        }
     }
+    bail!("another client has changed the Node during each of {ATTEMPTS} attempts")
 }
 
 /// A patch with the labels, annotations, taints and cordon of `saved` that `present` lacks.
@@ -151,14 +182,21 @@ fn missing(saved: &Value, present: &Value) -> Value {
     }
     let is_cordoned = [saved, present].iter().any(|node| node["spec"]["unschedulable"] == true);
     json!({
-        "metadata": { "labels": entries("labels"), "annotations": entries("annotations") },
+        "metadata": {
+            "resourceVersion": present["metadata"]["resourceVersion"],
+            "labels": entries("labels"),
+            "annotations": entries("annotations"),
+        },
         "spec": { "taints": taints, "unschedulable": is_cordoned },
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex};
+
     use super::*;
+    use crate::kubernetes::fake::{self, Reply};
     use crate::kubernetes::objects::of;
 
     #[test]
@@ -175,5 +213,55 @@ mod tests {
         let patch = missing(&saved, &json!({ "metadata": { "labels": { "b": "2" } } }));
         assert_eq!(patch["metadata"]["labels"], json!({ "a": "1" }));
         assert_eq!(patch["spec"]["taints"], json!([{ "key": "gpu" }]));
+    }
+
+    /// An API with at most one Node. After its deletion, `successor` takes its place.
+    fn api_with(node: Value, successor: Value) -> (Kubernetes, Arc<Mutex<Value>>) {
+        let stored = Arc::new(Mutex::new(node));
+        let shared = Arc::clone(&stored);
+        let api = fake::api(move |request| {
+            let mut node = shared.lock().unwrap();
+            match request.line.as_str() {
+                "GET /api/v1/nodes/a" if node.is_null() => return Reply::refused(404, ""),
+                "GET /api/v1/nodes/a" => {}
+                "DELETE /api/v1/nodes/a" => *node = successor.clone(),
+                "POST /api/v1/nodes" if node.is_null() => *node = request.body.clone(),
+                "POST /api/v1/nodes" => return Reply::refused(409, ""),
+                "PATCH /api/v1/nodes/a" => {
+                    // A controller adds a taint just before.
+                    node["spec"]["taints"] = json!([{ "key": "new" }]);
+                    if request.body["metadata"]["resourceVersion"] == "1" {
+                        node["metadata"]["resourceVersion"] = json!("2");
+                        return Reply::refused(409, "");
+                    }
+                    request.merge_into(&mut node);
+                }
+                _ => return Reply::ok(json!({ "items": [] })),
+            }
+            Reply::ok(node.clone())
+        });
+        (api, stored)
+    }
+
+    fn old_node() -> Value {
+        json!({ "metadata": { "labels": { "by": "hand" } }, "spec": { "podCIDRs": ["10.244.0.0/24"] } })
+    }
+
+    #[tokio::test]
+    async fn nothing_is_lost_if_a_kubelet_and_a_controller_are_faster() {
+        let (api, node) = api_with(old_node(), json!({ "metadata": { "resourceVersion": "1" } }));
+        replace(&api, "a", "fd00::/56".parse().unwrap()).await.unwrap();
+        let node = node.lock().unwrap();
+        assert_eq!(node["metadata"]["labels"]["by"], "hand");
+        assert_eq!(node["spec"]["taints"], json!([{ "key": "new" }]));
+    }
+
+    #[tokio::test]
+    async fn a_deleted_node_returns_without_its_old_subnets() {
+        let (api, node) = api_with(Value::Null, Value::Null);
+        restore_one(&api, "a", old_node()).await.unwrap();
+        let node = node.lock().unwrap();
+        assert_eq!(node["metadata"]["labels"]["by"], "hand");
+        assert!(node["spec"]["podCIDRs"].is_null());
     }
 }

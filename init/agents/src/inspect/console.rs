@@ -1,10 +1,9 @@
 //! Shows the state of gateway, DNS and peers on the console, for a machine that operators may not reach.
 
-use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
 
-use machine_config::families::Family;
+use machine_config::families::{Family, is_link_local};
 use node_api::inspect::Check;
 use node_common::notify::Notifier;
 
@@ -69,8 +68,7 @@ pub(super) fn watch(mut notifier: Notifier) {
 
 fn observe() -> Answers {
     // A ping to a link-local address would need its interface.
-    let is_link_local = |address: &IpAddr| matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
-    let gateway = Family::BOTH.into_iter().find_map(links::gateway).filter(|it| !is_link_local(it));
+    let gateway = Family::BOTH.into_iter().find_map(links::gateway).filter(|it| !is_link_local(*it));
     let config = machine::load_plain().ok();
     let peers = config.iter().flat_map(|config| {
         config.cluster.machines.iter().filter(|peer| peer.name != config.header.machine).take(PEERS)

@@ -42,7 +42,6 @@ fn resolv_conf(resolvers: &[IpAddr]) -> String {
 
 #[cfg(test)]
 mod tests {
-
     use machine_config::Part;
 
     use super::*;

@@ -18,8 +18,9 @@ use crate::inspect::links;
 const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 2);
 const SOLICITATION: [u8; 8] = [133, 0, 0, 0, 0, 0, 0, 0];
 const POLL: Duration = Duration::from_millis(100);
-/// Routers may leave 3.5 s between two advertisements (RFC 4861), and the link needs 2 s before.
-const POLLS: u32 = 60;
+/// Three solicitations, 4 s apart (RFC 4861). The link or the firewall may not be ready for the first answer.
+const POLLS_PER_SOLICITATION: u32 = 40;
+const POLLS: u32 = 3 * POLLS_PER_SOLICITATION;
 
 /// Only a machine without a configured gateway trusts advertisements, and only on this interface.
 pub(super) fn follow_routers(nic: &Nic, config: &PlainConfig) -> Result<(), String> {
@@ -51,12 +52,16 @@ pub(super) fn is_by_slaac(address: IpAddr, nic: &Nic) -> bool {
 /// One attempt. SLAAC comes first, so that a network with both gives the same address at each boot.
 pub(super) async fn find_address(links: &Links, nic: &Nic, pool: &Pool) -> Result<IpAddr, String> {
     let fits_slaac = pool.subnets.iter().any(|subnet| subnet.addr().is_ipv6() && subnet.prefix_len() <= 64);
-    for _ in 0..if fits_slaac { POLLS } else { 0 } {
+    for poll in 0..if fits_slaac { POLLS } else { 0 } {
         let present = links.addresses(nic.index).await.map_err(|error| error.to_string())?;
         if let Some(own) =
             present.iter().map(IpNet::addr).find(|it| is_by_slaac(*it, nic) && pool.has_address(*it))
         {
             return Ok(own);
+        }
+        if poll.is_multiple_of(POLLS_PER_SOLICITATION) {
+            // A link that stays down gets its error from DHCPv6 below.
+            let _ = solicit(nic);
         }
         sleep(POLL).await;
     }

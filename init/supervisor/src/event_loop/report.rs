@@ -36,7 +36,7 @@ impl Supervisor {
         self.console.log_line(&LogdCommand::Failed { service, started }.to_string());
     }
 
-    /// A slow service may have said what it waits for, which helps more.
+    /// Keeps the message of a starting service, because it names the cause of the delay.
     pub(super) fn alarm(&mut self, service: UnitId, text: &str, now: Monotonic) {
         let is_starting = self.services.view(service).is_some_and(|view| view.state == StateName::Starting);
         if !is_starting || !self.problems.contains_key(&service) {

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use machine_config::families::Family;
+use machine_config::families::{Family, is_link_local};
 use machine_config::host::split_port;
 use machine_config::machine::Log;
 use machine_config::registry::HttpUrl;
@@ -10,7 +10,6 @@ use machine_config::time_server::TimeServer;
 
 use super::Plan;
 use super::PlannedAddressing;
-use super::checks::is_link_local;
 use super::diagnostics::Diagnostics;
 use super::format::Description;
 
@@ -97,7 +96,7 @@ fn in_pods(plan: &Description, address: IpAddr) -> Option<String> {
     plan.network
         .pods
         .containing(address)
-        .map(|pods| format!("{address} is in the subnet of pods ({pods}), whose addresses change"))
+        .map(|pods| format!("{address} is in the subnet of pods ({pods}): these addresses change"))
 }
 
 fn address(host: &str) -> Option<IpAddr> {
@@ -187,7 +186,7 @@ mod tests {
         let store = "url = \"https://10.96.0.7/b\", access-key = \"a\", secret-key = \"b\"";
         refused(with(&format!("[etcd]\nsnapshot-store = {{ {store} }}")), "cannot store snapshots there");
         let mirror = |url: &str| with(&format!("[[registry]]\nhost = \"*\"\nmirrors = [\"{url}\"]"));
-        refused(mirror("http://10.244.3.4:5000"), "whose addresses change");
+        refused(mirror("http://10.244.3.4:5000"), "these addresses change");
         let local = mirror("http://127.0.0.1:5000").unwrap().hints();
         assert!(local[0].contains("on itself"), "a registry in the cluster can have a port on each machine");
     }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use images::profile::Roles;
 use ipnet::IpNet;
-use machine_config::families::{Dual, Family, Ip as _};
+use machine_config::families::{Dual, Family, Ip as _, is_link_local};
 use machine_config::host::split_port;
 use machine_config::kubernetes::node_pod_prefix;
 use machine_config::machine::{DiskSelector, Endpoint};
@@ -339,10 +339,6 @@ fn split_endpoint(text: &str) -> Result<(String, Option<u16>), String> {
     let (host, port) = split_port(authority);
     let port = port.map(|port| port.parse().ok().filter(|port| *port != 0).ok_or_else(wrong)).transpose()?;
     Ok((host.parse::<IpAddr>().map_or(host.to_owned(), |address| address.to_string()), port))
-}
-
-pub(super) fn is_link_local(address: IpAddr) -> bool {
-    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
 pub(super) fn gateway_problem(subnets: Dual<IpNet>, gateways: Dual<IpAddr>) -> Option<String> {

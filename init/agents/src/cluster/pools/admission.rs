@@ -91,7 +91,7 @@ pub(in crate::cluster) fn admit(
             .data
             .keys()
             .filter(|member| *member != name.as_str() && roster.address(member).is_some_and(shares));
-        // A member that only gains or loses IPv6 goes on running.
+        // A change of only the IPv6 address does not displace the member.
         let before = before.filter(|before| before.first != address.first);
         admission.displaced =
             holders.filter_map(|it| it.parse().ok()).chain(before.map(|_| name.clone())).collect();
