@@ -168,9 +168,10 @@ fn new(args: New, context: &Context) -> Result<()> {
         println!("{}", json!({ "directory": directory, "machines": configs }));
         return Ok(());
     }
+    let width = address_width(&plan);
     for (machine, path) in plan.recipients().zip(&configs) {
         println!(
-            "{:<16} {:<14} {:<15} {}",
+            "{:<16} {:<14} {:<width$} {}",
             machine.name.as_str(),
             machine.role.as_str(),
             plan.place_of(&machine),
@@ -207,8 +208,9 @@ fn print_plan(plan: &Plan, context: &Context) -> Result<()> {
         println!("{plan}");
         return Ok(());
     }
+    let width = address_width(plan);
     for [name, role, address, disk] in machines {
-        println!("{name:<16} {role:<14} {address:<15} {disk}");
+        println!("{name:<16} {role:<14} {address:<width$} {disk}");
     }
     println!("endpoint:   {}", plan.endpoint.url());
     Ok(())
@@ -244,4 +246,8 @@ fn client(args: &Client, context: &Context) -> Result<()> {
         println!("{name} is {} for {days} days: slipway --cluster {directory} --identity {name}", args.role);
     }
     Ok(())
+}
+
+fn address_width(plan: &Plan) -> usize {
+    plan.recipients().map(|machine| plan.place_of(&machine).len()).fold("255.255.255.255".len(), usize::max)
 }

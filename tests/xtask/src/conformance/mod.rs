@@ -34,6 +34,9 @@ pub struct Args {
     /// Use this running lab, with at least two workers. Default: boot a new one
     #[arg(long)]
     lab: Option<String>,
+    /// Boot a cluster from this description, with at least two workers. The path starts at the checkout
+    #[arg(long, value_name = "FILE", conflicts_with = "lab")]
+    description: Option<String>,
     /// Directory for the results as JSON and JUnit, and ginkgo's log. Default: target/conformance
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
@@ -42,6 +45,18 @@ pub struct Args {
 impl Args {
     pub fn quick() -> Self {
         Self { quick: true, ..Self::default() }
+    }
+
+    pub fn dual_stack() -> Self {
+        Self {
+            focus: Some("IPv6DualStack".to_owned()),
+            description: Some("tests/xtask/dual-stack.toml".to_owned()),
+            ..Self::default()
+        }
+    }
+
+    pub fn quick_without_ipv4() -> Self {
+        Self { description: Some("tests/xtask/ipv6.toml".to_owned()), ..Self::quick() }
     }
 }
 
@@ -95,7 +110,7 @@ pub fn run(args: &Args) -> Result<Counts> {
     let finished = if let Some(lab) = &args.lab {
         run(lab)?
     } else {
-        let outcome = boot(args.quick).and_then(|()| run(LAB));
+        let outcome = boot(args).and_then(|()| run(LAB));
         let stopped = loud(&mut slipway(&["lab", "down", LAB])?);
         let finished = outcome?;
         stopped?;
@@ -148,16 +163,18 @@ fn image_names(programs: &Path) -> Result<Vec<String>> {
     Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
 }
 
-fn boot(quick: bool) -> Result<()> {
+fn boot(args: &Args) -> Result<()> {
     let mut up = slipway(&["lab", "up", LAB, "--driver", Driver::Uml.as_str()])?;
-    if !quick {
+    let Some(description) =
+        args.description.as_deref().or(args.quick.then_some("tests/xtask/two-workers.toml"))
+    else {
         return loud(up.args(["--topology", "ha"]));
-    }
+    };
     let directory = target_dir().join("conformance-cluster");
     if directory.exists() {
         fs::remove_dir_all(&directory).with_context(|| format!("removing {}", directory.display()))?;
     }
-    loud(slipway(&["cluster", "new", "tests/xtask/two-workers.toml", "--output"])?.arg(&directory))?;
+    loud(slipway(&["cluster", "new", description, "--output"])?.arg(&directory))?;
     loud(up.arg("--cluster").arg(directory))
 }
 

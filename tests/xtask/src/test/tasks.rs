@@ -11,11 +11,17 @@ use crate::{check, conformance, release, repro};
 
 pub type Task = (&'static str, fn() -> Result<()>);
 
-pub const ALL: [Task; 6] = [
+pub const ALL: [Task; 8] = [
     ("workflows::actionlint_finds_no_error", check::workflows),
     ("repro::verify_builds_the_same_iso", || loud(&mut slipway(&["verify", "out/lb/lb.iso"])?)),
     ("repro::another_user_builds_the_same_load_balancer", || repro::run(&repro::Args::one_role())?.finish()),
     ("conformance::some_tests_of_each_area_pass", || conformance::run(&conformance::Args::quick())?.finish()),
+    ("conformance::some_tests_pass_without_ipv4", || {
+        conformance::run(&conformance::Args::quick_without_ipv4())?.finish()
+    }),
+    ("conformance::the_tests_of_dual_stack_pass", || {
+        conformance::run(&conformance::Args::dual_stack())?.finish()
+    }),
     ("release::the_archive_boots_a_cluster_in_a_container", release::test_archive),
     ("release::the_debian_package_boots_a_cluster_in_a_container", release::test_package),
 ];
