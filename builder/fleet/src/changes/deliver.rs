@@ -60,7 +60,7 @@ impl Cluster<'_> {
         let mut fleet = self.fleet(&[])?;
         fleet.check_api().await;
         if configs.iter().any(|config| config.header.pool.is_some()) {
-            Self::refuse_absent_members(&fleet.target)?;
+            fleet.target.refuse_absent_members()?;
         }
         let serials = by_machine(&fleet.target, &configs.iter().map(serial).collect());
         let preview = fleet.preview(&Goal::Configs(serials, BTreeMap::new())).await?;

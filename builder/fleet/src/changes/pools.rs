@@ -67,23 +67,6 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// For a change that has to reach all machines.
-    pub(super) fn refuse_absent_members(target: &Target) -> Result<()> {
-        let Some(pools) = &target.pools else { return Ok(()) };
-        ensure!(
-            !pools.is_cached,
-            "this has to reach all machines, and no control plane lists the members of pools"
-        );
-        let absent: Vec<&str> =
-            pools.members().filter(|it| pools.running(it).is_none()).map(|it| it.name.as_str()).collect();
-        ensure!(
-            absent.is_empty(),
-            "this has to reach all machines. Switch these on, or run slipway pool remove: {}",
-            absent.join(" ")
-        );
-        Ok(())
-    }
-
     pub(super) fn announce_pool(&self, name: &MachineName) {
         let path = directory::config_path(&self.directory, name);
         self.around.progress.note(&format!(

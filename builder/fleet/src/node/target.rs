@@ -115,6 +115,23 @@ impl Target {
         let machine = self.machines.iter().find(|machine| machine.name == name);
         machine.with_context(|| format!("cluster {} has no machine named {name}", self.cluster))
     }
+
+    /// For a change that has to reach all machines.
+    pub(crate) fn refuse_absent_members(&self) -> Result<()> {
+        let Some(pools) = &self.pools else { return Ok(()) };
+        ensure!(
+            !pools.is_cached,
+            "this has to reach all machines, and no control plane lists the members of pools"
+        );
+        let absent: Vec<&str> =
+            pools.members().filter(|it| pools.running(it).is_none()).map(|it| it.name.as_str()).collect();
+        ensure!(
+            absent.is_empty(),
+            "this has to reach all machines. Switch these on, or run slipway pool remove: {}",
+            absent.join(" ")
+        );
+        Ok(())
+    }
 }
 
 fn warn_of_expiry(certificate: &Path) {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use hyper::StatusCode;
 use ipnet::{IpNet, Ipv6Net};
 use machine_config::families::Dual;
@@ -30,13 +30,36 @@ pub(crate) async fn convert_all(
     say: &dyn Fn(&str, Result<String, String>),
 ) -> Result<()> {
     let Some(IpNet::V6(pods)) = pods.second else { return Ok(()) };
-    for gone in copies(api).await?.keys().filter(|name| fleet.target.find(name).is_err()) {
-        delete_copy(api, gone).await?;
+    let is_known = |name: &String| fleet.target.find(name).is_ok();
+    let (names, others): (BTreeSet<_>, BTreeSet<_>) = pending(api).await?.into_iter().partition(is_known);
+    if !names.is_empty() {
+        convert(fleet, api, names, pods, say).await?;
+        let left = Vec::from_iter(pending(api).await?.into_iter().filter(is_known));
+        ensure!(left.is_empty(), "pods have only IPv4 on {}", left.join(", "));
     }
-    let names = pending(fleet, api).await?;
-    if names.is_empty() {
+    if others.is_empty() {
         return Ok(());
     }
+    // A member that is off needs its copy when it returns.
+    fleet.target.refuse_absent_members()?;
+    let others = Vec::from_iter(others);
+    fleet.progress.note(&format!("no IPv6 for Nodes without a machine: {}", others.join(", ")));
+    let forget = async {
+        for name in &others {
+            delete_copy(api, name).await?;
+        }
+        Ok(())
+    };
+    fleet.locked(&[], forget).await
+}
+
+async fn convert(
+    fleet: &Fleet,
+    api: &Kubernetes,
+    names: BTreeSet<String>,
+    pods: Ipv6Net,
+    say: &dyn Fn(&str, Result<String, String>),
+) -> Result<()> {
     fleet.progress.note("step 3 of 3: IPv6 for the pods of each node");
     let end = EndRequest { reason: Some("its pods get IPv6".to_owned()), ..EndRequest::default() };
     let change = async |machine: &Machine| {
@@ -50,18 +73,12 @@ pub(crate) async fn convert_all(
     let outcome = fleet.roll_out(&Goal::Once(names, 1), change, &mut report).await;
     report.failed.iter().for_each(|(name, error)| say(name, Err(format!("{error:#}"))));
     report.postponed.iter().for_each(|it| say(&it.machine, Err(it.why.clone())));
-    outcome?;
-    let left = Vec::from_iter(pending(fleet, api).await?);
-    if !left.is_empty() {
-        bail!("pods have only IPv4 on {}", left.join(", "));
-    }
-    Ok(())
+    outcome
 }
 
-async fn pending(fleet: &Fleet, api: &Kubernetes) -> Result<BTreeSet<String>> {
+async fn pending(api: &Kubernetes) -> Result<BTreeSet<String>> {
     let single = api.nodes().await?.into_iter().filter(|node| node.spec.pod_cidrs.len() == 1);
-    let names = single.map(|node| node.metadata.name).chain(copies(api).await?.into_keys());
-    Ok(names.filter(|name| fleet.target.find(name).is_ok()).collect())
+    Ok(single.map(|node| node.metadata.name).chain(copies(api).await?.into_keys()).collect())
 }
 
 async fn copies(api: &Kubernetes) -> Result<BTreeMap<String, Value>> {
@@ -131,7 +148,13 @@ fn last_free(pods: Ipv6Net, nodes: &[Node]) -> Option<IpNet> {
 pub(crate) async fn restore(fleet: &Fleet) -> Result<()> {
     let Some(api) = &fleet.api else { return Ok(()) };
     // One attempt, because this `apply` may be the repair of the API. The copies stay until `replace` has used them.
-    let Ok(list) = api.read_once(&format!("{COPIES}?labelSelector={COPY}")).await else { return Ok(()) };
+    let list = match api.read_once(&format!("{COPIES}?labelSelector={COPY}")).await {
+        Ok(list) => list,
+        Err(error) => {
+            fleet.progress.note(&format!("looking for an interrupted conversion to IPv6: {error}"));
+            return Ok(());
+        }
+    };
     let names =
         Vec::from_iter(saved_nodes(&list)?.into_keys().filter(|name| fleet.target.find(name).is_ok()));
     let all = async {

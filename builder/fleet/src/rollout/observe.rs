@@ -84,12 +84,11 @@ async fn look(
 
 /// Whether a NIC has an address of this machine only, as VIPs are, besides an ordinary one. Pod
 /// networks have NICs without an ordinary one.
-fn has_virtual_address(network: &Network) -> bool {
-    network.links.iter().any(|link| {
+fn has_virtual_address(addresses: &[String]) -> bool {
+    [('.', "/32"), (':', "/128")].into_iter().any(|(separator, length)| {
         // Link-local addresses are on every NIC.
-        let usual = link.addresses.iter().filter(|address| !address.starts_with("fe80:"));
-        let (single, others): (Vec<_>, Vec<_>) =
-            usual.partition(|it| it.ends_with(if it.contains(':') { "/128" } else { "/32" }));
+        let usual = addresses.iter().filter(|it| it.contains(separator) && !it.starts_with("fe80:"));
+        let (single, others): (Vec<_>, Vec<_>) = usual.partition(|it| it.ends_with(length));
         !single.is_empty() && !others.is_empty()
     })
 }
@@ -113,7 +112,7 @@ async fn ask(
     }
     if found.parts.contains(&Part::Lb) || found.parts.contains(&Part::ControlPlane) {
         let network: Network = connection.document(&ApiRequest::new(Verb::Network)).await?;
-        found.is_leader |= has_virtual_address(&network);
+        found.is_leader |= network.links.iter().any(|link| has_virtual_address(&link.addresses));
     }
     if matches!(status.stage, Stage::Booting | Stage::Up) {
         let runs = |service: &str| status.waiting_for.iter().all(|name| name != service);
@@ -170,5 +169,12 @@ mod tests {
         let nodes =
             [node("cp1", "v1.36.8"), node("w1", "")].map(|node| crate::kubernetes::objects::of(&node));
         assert_eq!(kubelet_versions(&nodes), BTreeMap::from([("cp1".to_owned(), Version::new(1, 36, 8))]));
+    }
+
+    #[test]
+    fn a_virtual_address_is_beside_an_ordinary_one_of_its_family() {
+        let has = |addresses: [&str; 2]| has_virtual_address(&addresses.map(str::to_owned));
+        assert!(has(["10.0.0.2/24", "10.0.0.9/32"]) && has(["fd00::2/64", "fd00::9/128"]));
+        assert!(!has(["10.0.0.2/24", "fd00::9/128"]) && !has(["fe80::2/64", "fd00::9/128"]));
     }
 }
