@@ -54,17 +54,18 @@ impl Universe {
         found.with_context(|| format!("{name} needs {wanted}, which {suite} does not have"))
     }
 
-    /// Resolves packages and their dependencies.
+    /// Resolves packages and their dependencies. A package without a backport comes from the stable suite.
     pub fn closure(&self, suite: &Suite, roots: &[String]) -> Result<BTreeSet<LockedPackage>> {
         let mut chosen: BTreeMap<&str, &Candidate> = BTreeMap::new();
         let mut queue = VecDeque::new();
+        let suites = lookup_order(suite);
         for name in roots {
-            let root = self.package(suite, name)?;
+            let root = suites.iter().rev().find_map(|suite| self.package(suite, name).ok());
+            let root = root.with_context(|| format!("there is no package {name} in {suite}"))?;
             if chosen.insert(&root.package.name, root).is_none() {
                 queue.push_back(root);
             }
         }
-        let suites = lookup_order(suite);
         while let Some(candidate) = queue.pop_front() {
             let package = &candidate.package;
             let package = format!("{} {}", package.name, package.version);
@@ -231,12 +232,12 @@ mod tests {
     #[test]
     fn dependencies_of_backports_come_from_the_stable_suite_if_possible() {
         let universe = universe(&[
-            ("trixie", "libc6 2\ntool 1; Depends: libc6"),
+            ("trixie", "libc6 2\nrom 1\ntool 1; Depends: libc6"),
             ("trixie-backports", "tool 5; Depends: libc6, libnew\nlibnew 5\nlibc6 3"),
         ]);
         assert_eq!(
-            closure(&universe, "trixie-backports", &["tool"]).unwrap(),
-            ["libc6 2", "libnew 5", "tool 5"]
+            closure(&universe, "trixie-backports", &["rom", "tool"]).unwrap(),
+            ["libc6 2", "libnew 5", "rom 1", "tool 5"]
         );
     }
 
