@@ -55,6 +55,10 @@ fn console() -> Result<String> {
 }
 
 fn boot(setting: &str, tang: &Tang) -> Result<()> {
+    // After an interrupted run.
+    if fs::exists(path(""))? {
+        fs::remove_dir_all(path(""))?;
+    }
     fs::create_dir_all(path(""))?;
     let single = include_str!("../../../../profiles/examples/single.toml").replace("= true", "= false");
     let single = single.replace("[kubernetes]", "[kubernetes]\nexpose-metrics = true");

@@ -103,6 +103,8 @@ pub fn run(args: &Args) -> Result<Counts> {
             format!("--kubeconfig={}", kubeconfig(lab)?),
             format!("--kubectl-path={}", component("kubectl")?.join("usr/bin/kubectl").display()),
             "--provider=skeleton".to_owned(),
+            // Without it, specs that need two nodes are skipped.
+            "--num-nodes=2".to_owned(),
             "--disable-log-dump".to_owned(),
         ];
         specs::run(&selection(args, &suite), &programs, &flags, &results)

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::events;
 use super::results::Results;
@@ -20,7 +20,9 @@ pub const ALL: [Task; 8] = [
         conformance::run(&conformance::Args::quick_without_ipv4())?.finish()
     }),
     ("conformance::the_tests_of_dual_stack_pass", || {
-        conformance::run(&conformance::Args::dual_stack())?.finish()
+        let counts = conformance::run(&conformance::Args::dual_stack())?;
+        ensure!(counts.skipped == 0, "{} specs were skipped", counts.skipped);
+        counts.finish()
     }),
     ("release::the_archive_boots_a_cluster_in_a_container", release::test_archive),
     ("release::the_debian_package_boots_a_cluster_in_a_container", release::test_package),
