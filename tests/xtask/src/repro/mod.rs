@@ -55,6 +55,9 @@ pub struct Args {
     /// Keep the files of the second build
     #[arg(long)]
     keep: bool,
+    /// Build the images for arm64
+    #[arg(long)]
+    arm64: bool,
     /// Roles to build. Default: the four roles of a highly available cluster
     roles: Vec<String>,
 }
@@ -63,6 +66,10 @@ impl Args {
     /// For every test run: the smallest role, which contains components of each kind except Go.
     pub fn one_role() -> Self {
         Self { roles: vec!["lb".to_owned()], ..Self::default() }
+    }
+
+    pub fn one_role_for_arm64() -> Self {
+        Self { arm64: true, ..Self::one_role() }
     }
 }
 
@@ -77,6 +84,7 @@ pub struct FirstBuild {
 struct Plan<'a> {
     roles: Vec<&'a str>,
     kernels: bool,
+    arm64: bool,
     user: BuildUser,
     umask: u32,
 }
@@ -89,7 +97,13 @@ struct SecondBuild {
 pub fn run(args: &Args) -> Result<Counts> {
     let roles: Vec<&str> =
         if args.roles.is_empty() { ROLES.into() } else { args.roles.iter().map(String::as_str).collect() };
-    let plan = Plan { roles, kernels: args.all, user: BuildUser::available(), umask: other_umask() };
+    let plan = Plan {
+        roles,
+        kernels: args.all && !args.arm64,
+        arm64: args.arm64,
+        user: BuildUser::available(),
+        umask: other_umask(),
+    };
     loud(&mut slipway(&["keys", "new", "--if-absent", "--no-passphrase"])?)?;
     loud(slipway(&["fetch"])?.args(plan.arguments()))?;
     loud(slipway(&["build"])?.args(plan.arguments()))?;
@@ -122,7 +136,7 @@ impl Plan<'_> {
     fn arguments(&self) -> Vec<&str> {
         let kernels = ["--component", "kernel", "--component", "kernel-um"];
         let kernels = kernels.into_iter().filter(|_| self.kernels);
-        self.roles.iter().copied().chain(kernels).collect()
+        self.roles.iter().copied().chain(kernels).chain(self.arm64.then_some("--arch=arm64")).collect()
     }
 
     fn announce(&self, first: &FirstBuild, reused: &BTreeMap<&str, &Path>) {
@@ -162,6 +176,7 @@ fn compare_all(
         counts += if compared.failed == 0 { dates::check(name, &again, day)? } else { compared };
     }
     for role in &plan.roles {
+        let role = &format!("{role}{}", if plan.arm64 { "-arm64" } else { "" });
         let (one, other) = (root().join("out").join(role), second.root.join("out").join(role));
         counts += report::directories(&format!("role {role}"), &one, &other, Rows::All)?;
     }

@@ -11,10 +11,13 @@ use crate::{check, conformance, release, repro};
 
 pub type Task = (&'static str, fn() -> Result<()>);
 
-pub const ALL: [Task; 8] = [
+pub const ALL: [Task; 9] = [
     ("workflows::actionlint_finds_no_error", check::workflows),
     ("repro::verify_builds_the_same_iso", || loud(&mut slipway(&["verify", "out/lb/lb.iso"])?)),
     ("repro::another_user_builds_the_same_load_balancer", || repro::run(&repro::Args::one_role())?.finish()),
+    ("arm64::another_user_builds_the_same_load_balancer", || {
+        repro::run(&repro::Args::one_role_for_arm64())?.finish()
+    }),
     ("conformance::some_tests_of_each_area_pass", || conformance::run(&conformance::Args::quick())?.finish()),
     ("conformance::some_tests_pass_without_ipv4", || {
         conformance::run(&conformance::Args::quick_without_ipv4())?.finish()
