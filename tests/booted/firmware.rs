@@ -25,6 +25,7 @@ const PANIC: &str = "Kernel panic - not syncing: NMI";
 
 pub fn trials() -> Vec<Trial> {
     vec![
+        shared::alone("firmware::the_sbom_lists_the_microcode", sbom),
         shared::alone(
             "firmware::a_server_with_old_uefi_a_bmc_and_a_slow_switch_works_and_keeps_its_panic",
             server,
@@ -132,6 +133,12 @@ fn orderly_shutdown() -> Result<()> {
     let machine = setup.boot_by_firmware(&[], &[])?;
     machine.wait_for_line(&["machine: shutting down (power off)"], 0)?;
     machine.wait_for_line(&["switched itself off"], 0).map(drop)
+}
+
+fn sbom() -> Result<()> {
+    let sbom = fs::read_to_string(cli::root().join("out/lb/sbom.spdx.json"))?;
+    ensure!(["amd64", "intel"].iter().all(|it| sbom.contains(&format!("pkg:deb/debian/{it}-microcode@"))));
+    Ok(())
 }
 
 fn updates() -> Result<()> {

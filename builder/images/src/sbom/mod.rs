@@ -184,7 +184,11 @@ fn add_debian_packages(
     built: &Built,
     lock: &Lock,
 ) -> Result<()> {
-    let used: BTreeSet<&String> = built.packages.values().collect();
+    let mut used: BTreeSet<&String> = built.packages.values().collect();
+    if let Source::LinuxImage(image) = &component.source {
+        // They share one archive, so no file belongs to one of them.
+        used.extend(&image.microcode);
+    }
     for locked in lock.component_packages(component)? {
         if !used.contains(&locked.name) {
             continue;
