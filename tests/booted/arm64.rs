@@ -48,7 +48,8 @@ fn installation(artifact: &str, options: &[&str]) -> Result<()> {
 
 fn description(machines: &str, argument: &str) -> String {
     let single = include_str!("../../profiles/examples/single.toml").replace(" = true", " = false");
-    format!("{single}{machines}[system]\nkernel-arguments = ['{argument}']")
+    // Page table isolation makes emulated system calls several times slower.
+    format!("{single}{machines}[system]\nkernel-arguments = ['kpti=0', '{argument}']")
 }
 
 fn boot(machines: &str, images: &Path) -> Result<Cluster> {
@@ -67,7 +68,19 @@ fn boot(machines: &str, images: &Path) -> Result<Cluster> {
 fn upgrade(cluster: &Cluster, machines: &str, argument: &str) -> Result<String> {
     life::describe(cluster, &description(machines, argument))?;
     let out = tempfile::tempdir()?;
-    Client::admin(&cluster.files()).text(&["upgrade", "--all", "--build", "--out", &text(out.path())])
+    // A busy emulated machine can miss the health check, before anything changes.
+    wait::until("the upgrade begins", EMULATED, || {
+        match Client::admin(&cluster.files()).text(&[
+            "upgrade",
+            "--all",
+            "--build",
+            "--out",
+            &text(out.path()),
+        ]) {
+            Err(error) if error.to_string().contains("some machines were left out") => Err(error),
+            outcome => Ok(outcome),
+        }
+    })?
 }
 
 fn all_run(cluster: &Cluster, argument: &str, count: usize) -> Result<()> {

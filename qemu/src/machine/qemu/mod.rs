@@ -73,9 +73,10 @@ impl Driver for Qemu {
         add(&["-nodefaults", "-no-user-config", "-display", "none"]);
         add(&["-name", &spec.name, "-m", &spec.memory_mib.to_string(), "-smp", &spec.vcpus.to_string()]);
         match self.accelerator {
-            // Newer models have pointer authentication, which is slow to emulate.
+            // Newer models have pointer authentication, which is slow to emulate. A node overflows a translation buffer
+            // of 256 MiB.
             _ if self.program.is_arm64 => {
-                add(&["-accel", "tcg,thread=multi,tb-size=256", "-cpu", "cortex-a72"]);
+                add(&["-accel", "tcg,thread=multi", "-cpu", "cortex-a72"]);
                 add(&["-device", "virtio-keyboard-pci", "-device", "virtio-scsi-pci"]);
             }
             Accelerator::Kvm => add(&["-accel", "kvm", "-cpu", "host"]),
