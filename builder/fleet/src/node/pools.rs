@@ -30,7 +30,7 @@ pub struct Pools {
 
 impl Pools {
     /// `directory` has the client's files.
-    pub(super) fn load(
+    pub(crate) fn load(
         roles: BTreeMap<MachineName, RoleName>,
         planes: Target,
         site: &Site,

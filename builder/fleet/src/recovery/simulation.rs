@@ -1,12 +1,10 @@
 //! Restores on three simulated machines, with lost requests, lost replies and broken programs.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
 use node_api::Verb;
-use progress::Progress;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -129,16 +127,7 @@ impl World for Simulated {
 fn fleet() -> Fleet {
     let address = "127.0.0.1:1".parse().unwrap();
     let machine = |n: u8| Machine { name: n.to_string(), role: "single".to_owned(), address: Ok(address) };
-    Fleet {
-        recovery_key: None,
-        target: Target::simulated((0..3).map(machine).collect()),
-        roles: images::profile::role::shipped().unwrap(),
-        api: None,
-        moving: None,
-        operator: String::new(),
-        new: BTreeSet::new(),
-        progress: Progress::silent(),
-    }
+    Fleet::simulated((0..3).map(machine).collect())
 }
 
 #[tokio::test(start_paused = true)]

@@ -221,6 +221,8 @@ mod tests {
     use super::*;
     use crate::kubernetes::fake::{self, Reply};
     use crate::kubernetes::objects::of;
+    use crate::node::pools::Pools;
+    use crate::node::site::Site;
 
     #[test]
     fn a_subnet_is_given_once() {
@@ -286,5 +288,31 @@ mod tests {
         let node = node.lock().unwrap();
         assert_eq!(node["metadata"]["labels"]["by"], "hand");
         assert!(node["spec"]["podCIDRs"].is_null());
+    }
+
+    #[tokio::test]
+    async fn the_copy_of_an_unknown_node_stays_while_members_cannot_be_listed() {
+        let node = json!({ "metadata": { "name": "a" } }).to_string();
+        let copies = Arc::new(Mutex::new(vec![json!({ "data": { "node": node } })]));
+        let shared = Arc::clone(&copies);
+        let api = fake::api(move |request| {
+            let mut copies = shared.lock().unwrap();
+            if request.line == format!("DELETE {COPIES}/{COPY}-a") {
+                copies.clear();
+            }
+            Reply::ok(
+                json!({ "items": if request.line.contains(COPIES) { copies.clone() } else { Vec::new() } }),
+            )
+        });
+        let pods = Dual { first: "10.244.0.0/16".parse().unwrap(), second: "fd00::/56".parse().ok() };
+        let (mut fleet, cache) = (Fleet::simulated(Vec::new()), tempfile::tempdir().unwrap());
+        let pools = Pools::load(BTreeMap::new(), fleet.target.clone(), &Site::Real, cache.path());
+        fleet.target.pools = Some(Arc::new(pools));
+        let error = convert_all(&fleet, &api, pods, &|_, _| ()).await.unwrap_err();
+        assert!(error.to_string().contains("no control plane lists the members"), "{error}");
+        assert_eq!(copies.lock().unwrap().len(), 1);
+        fleet.target.pools = None;
+        convert_all(&fleet, &api, pods, &|_, _| ()).await.unwrap();
+        assert!(copies.lock().unwrap().is_empty());
     }
 }

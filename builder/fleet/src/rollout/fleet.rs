@@ -89,6 +89,20 @@ impl Preview {
 }
 
 impl Fleet {
+    #[cfg(test)]
+    pub(crate) fn simulated(machines: Vec<node::Machine>) -> Self {
+        Self {
+            recovery_key: None,
+            target: Target::simulated(machines),
+            roles: images::profile::role::shipped().unwrap(),
+            api: None,
+            moving: None,
+            operator: String::new(),
+            new: BTreeSet::new(),
+            progress: Progress::silent(),
+        }
+    }
+
     /// Looks at a machine after its reboot until there is an outcome. Before, `look` says what the machine does.
     pub(super) async fn watch_boot<T>(
         &self,
