@@ -9,18 +9,21 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::Cluster;
+use e2e::machine::Setup;
 use e2e::{cli, wait};
 use libtest_mimic::Trial;
 use serde_json::{Value, json};
 
+use crate::disk_layers::{UP, encrypted, restart};
 use crate::shared;
 use crate::upgrade::{add_broken_service, copy_checkout, text};
 
 /// The commit of each release, and its description of a cluster on one machine.
 const RELEASES: [(&str, &str); 2] =
-    [(FIRST, "builder/src/cluster/single.toml"), ("45bfc02e", "profiles/examples/single.toml")];
+    [(FIRST, "builder/src/cluster/single.toml"), (SECOND, "profiles/examples/single.toml")];
 /// Its machines refuse settings that they do not know.
 const FIRST: &str = "35c7354";
+const SECOND: &str = "45bfc02e";
 const TIMEOUT: Duration = Duration::from_secs(900);
 const DATA: &str = r#"
 apiVersion: v1
@@ -46,7 +49,8 @@ pub fn trials() -> Vec<Trial> {
         let name = format!("earlier_release::a_machine_of_{commit}_upgrades_and_returns");
         shared::alone(&name, move || test(commit, description))
     };
-    RELEASES.map(trial).into()
+    let refusal = shared::alone("earlier_release::an_encrypted_machine_refuses_its_update", old_update);
+    RELEASES.map(trial).into_iter().chain([refusal]).collect()
 }
 
 /// The sources and the `slipway` program of the release.
@@ -177,4 +181,20 @@ fn test(commit: &str, description: &str) -> Result<()> {
     refused(&[&["upgrade", &broken], &of_machine[..]].concat(), "went back to version")?;
     ensure!(data(&cluster)? == renewed, "the failed upgrade has changed {renewed}");
     Ok(())
+}
+
+/// A colleague with an older `slipway` builds an update. Its generation is the highest, but it cannot open the disks.
+fn old_update() -> Result<()> {
+    let mut setup = Setup::described("e2e-old-update", |demo| encrypted(demo, ""))?;
+    setup.build_disk_image(&[])?;
+    let path = |name| text(&setup.path(name));
+    Release::build(SECOND)?.slipway(&["build", "lb", "--artifact", "update", "--out", &path("old")])?;
+    let machine = setup.boot_from_disk()?;
+    machine.wait_for_line(&[UP], 0)?;
+    refused(
+        &["upgrade", &path("old/lb/lb.update"), "--node=lb1", "--force", "--cluster", &path("cluster")],
+        "is too old for this machine's encrypted or mirrored disks",
+    )?;
+    // The refused system is on the disk by now, and would not print this line.
+    restart(&machine, "locked: ", || Ok(()))
 }

@@ -19,7 +19,7 @@ use crate::cluster::TIMEOUT;
 use crate::shared::alone;
 use crate::upgrade::{slipway, text};
 
-const UP: &str = "machine: up";
+pub const UP: &str = "machine: up";
 
 pub fn trials() -> Vec<Trial> {
     vec![
@@ -46,7 +46,7 @@ pub fn on_qemu() -> Vec<Trial> {
     ]
 }
 
-fn encrypted(description: &str, ways: &str) -> String {
+pub fn encrypted(description: &str, ways: &str) -> String {
     format!("{description}\n[system]\ndisk-encryption = {{ {ways} }}\n")
 }
 
@@ -78,7 +78,7 @@ fn causes<T>(machine: &Machine<'_>, line: &str, action: impl FnOnce() -> Result<
 }
 
 /// Cuts the power, changes the hardware, and boots up to `line`.
-fn restart(machine: &Machine<'_>, line: &str, change: impl FnOnce() -> Result<()>) -> Result<()> {
+pub fn restart(machine: &Machine<'_>, line: &str, change: impl FnOnce() -> Result<()>) -> Result<()> {
     machine.order("kill")?;
     change()?;
     causes(machine, line, || machine.order("start"))
