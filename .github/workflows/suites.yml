@@ -17,6 +17,8 @@ jobs:
         suite:
           - addons
           - arm64
+          - arm64-mixed
+          - arm64-upgrades
           - bad-upgrades
           - boot
           - changes
