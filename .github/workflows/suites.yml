@@ -48,6 +48,7 @@ jobs:
           - pools
           - release
           - rolling-upgrades
+          - tpm
           - trials
           - whole-life
     uses: ./.github/workflows/xtask.yml

@@ -38,9 +38,9 @@ pub fn trials() -> Vec<Trial> {
 
 pub fn on_qemu() -> Vec<Trial> {
     vec![
-        alone("encryption::the_tpm_unlocks_only_the_machines_own_systems", tpm::test),
-        alone("encryption::a_stick_installs_a_mirror_that_the_tpm_unlocks", || tpm::installation("usb")),
-        alone("encryption::pxe_installs_a_mirror_that_the_tpm_unlocks", || tpm::installation("pxe")),
+        alone("tpm::the_tpm_unlocks_only_the_machines_own_systems", tpm::test),
+        alone("tpm::a_stick_installs_a_mirror_that_the_tpm_unlocks", || tpm::installation("usb")),
+        alone("tpm::pxe_installs_a_mirror_that_the_tpm_unlocks", || tpm::installation("pxe")),
         alone("mirror::uefi_runs_on_and_boots_without_the_first_disk", || mirror::failure("uefi")),
         alone("mirror::bios_runs_on_and_boots_without_the_first_disk", || mirror::failure("bios")),
     ]
