@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
+use e2e::cluster::Cluster;
 use e2e::{cli, wait};
 use libtest_mimic::Trial;
 use serde_json::Value;
@@ -243,13 +244,13 @@ fn logs(shared: &Shared) -> Result<()> {
 }
 
 fn metrics(shared: &Shared) -> Result<()> {
-    let text = scrape(shared, "etcd1")?;
+    let text = scrape(&shared.cluster, "etcd1")?;
     check_metrics(&text)?;
     let of_etcd = text.lines().filter(|line| line.contains("service=\"etcd\"")).count();
     ensure!(of_etcd > 5, "{of_etcd} samples are about etcd");
     ensure!(text.lines().any(|line| line == "slipway_clock_synchronised 1"), "the clock is not synchronised");
     wait::until("the metrics contain the expiry dates of the kubelet's certificates", TIMEOUT, || {
-        let text = scrape(shared, WORKER)?;
+        let text = scrape(&shared.cluster, WORKER)?;
         for name in ["kubelet-client", "kubelet-server"] {
             let label = format!("certificate=\"pki/{name}\"");
             let row =
@@ -262,10 +263,10 @@ fn metrics(shared: &Shared) -> Result<()> {
     })
 }
 
-fn scrape(shared: &Shared, machine: &str) -> Result<String> {
-    let files = shared.cluster.files();
+pub fn scrape(cluster: &Cluster, machine: &str) -> Result<String> {
+    let files = cluster.files();
     let file = |name: &str| files.join("node-api").join(name).to_string_lossy().into_owned();
-    let status: Value = serde_json::from_str(&cli::run(["lab", "status", shared.cluster.lab(), "--json"])?)
+    let status: Value = serde_json::from_str(&cli::run(["lab", "status", cluster.lab(), "--json"])?)
         .context("reading slipway lab status")?;
     let forwards = status["forwards"].as_array().context("the lab forwards no ports")?;
     let name = format!("node-api/{machine}");

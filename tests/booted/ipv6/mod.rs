@@ -19,7 +19,7 @@ use machine_config::host::url_host;
 use crate::cluster::{TIMEOUT, get, loaded_image};
 use crate::ha::{machine_up, owner_among};
 use crate::outage::longest_gap;
-use crate::{addons_services, firewall, policies, shared};
+use crate::{addons_services, api, firewall, policies, shared};
 
 const DUAL: &str = include_str!("cluster.toml");
 /// Far above the usual gaps, and below the time for which a neighbour's old address is remembered.
@@ -97,8 +97,8 @@ fn probes(cluster: &Cluster) -> Result<()> {
         "--output",
         &directory.path().join("pod.pcap").to_string_lossy(),
     ])?;
-    let clock = client.text(&["logs", "--node", "w1", "clock"])?;
-    ensure!(clock.contains("offset"), "{clock}");
+    let metrics = api::scrape(cluster, "w1")?;
+    ensure!(metrics.contains("slipway_clock_synchronised 1"), "the time server has not answered over IPv6");
     Ok(())
 }
 
