@@ -111,7 +111,7 @@ impl Scene {
             tpm: false,
             emulator: None,
             address: IpAddr::V4(Ipv4Addr::new(10, 77, 0, 10)),
-            cpu: Some(0),
+            weight: Some(1),
         };
         let spec = LabSpec {
             under_uml: Vec::new(),

@@ -2,6 +2,8 @@
 
 mod boot_loader;
 mod console;
+#[cfg(target_os = "linux")]
+mod cpus;
 mod driver;
 mod kvm;
 mod place;

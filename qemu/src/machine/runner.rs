@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
 use super::console::ConsoleLog;
+use super::cpus;
 use super::driver::Driver;
 use super::place::Place;
 use super::power::{Action, Event, Exit, Power, State};
@@ -298,7 +299,11 @@ impl Runner {
             .stdin(Stdio::null())
             .stdout(writer)
             .stderr(errors);
-        let child = sys::spawn_bound_to_thread(&mut command, self.spec.cpu)
+        let reservation = self.spec.weight.map(cpus::reserve).transpose().unwrap_or_else(|error| {
+            tracing::warn!(machine = self.spec.name, %error, "machine not pinned to a CPU");
+            None
+        });
+        let child = sys::spawn_bound_to_thread(&mut command, reservation.as_ref().map(|it| it.cpu))
             .doing(on("starting", &invocation.program))?;
         // `command` holds writing ends of the pipe, which would keep it open after the machine's end.
         drop(command);
@@ -316,7 +321,10 @@ impl Runner {
             events: self.events.clone(),
             generation: self.generation,
         };
-        spawn_local(start.run(pipe, exit));
+        spawn_local(async move {
+            start.run(pipe, exit).await;
+            drop(reservation);
+        });
         Ok(())
     }
 

@@ -185,9 +185,10 @@ pub struct MachineSpec {
     /// Default: one, with `mac` and `address`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cables: Vec<CableSpec>,
-    /// Pins the machine to a CPU of the host.
-    #[serde(default)]
-    pub cpu: Option<usize>,
+    /// The machine's relative need for CPU time. With a weight, it is pinned to the host's least loaded CPU.
+    // Other versions read the file of a running lab, and refuse unknown keys.
+    #[serde(default, rename = "cpu")]
+    pub weight: Option<u32>,
     /// Virtual CPUs. User-mode Linux has one.
     #[serde(default = "one")]
     pub vcpus: usize,

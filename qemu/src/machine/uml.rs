@@ -174,7 +174,7 @@ mod tests {
             tpm: false,
             emulator: None,
             address: IpAddr::V4(Ipv4Addr::new(10, 77, 0, 21)),
-            cpu: Some(1),
+            weight: Some(1),
             vcpus: 1,
         };
         let place = Place { kept: "/s/w1".into(), run: "/r/w1".into(), memory: "/dev/shm".into() };

@@ -98,8 +98,12 @@ async fn live(
     let parent = tokio::task::spawn_local(parent::watch(Rc::clone(&lab)));
     let (mut term, mut int) = (listen_for(SignalKind::terminate())?, listen_for(SignalKind::interrupt())?);
 
-    for machine in lab.machines.iter().take(lab.spec.machines.len()) {
+    // CPUs get the most even load if the heaviest machines choose theirs first.
+    let mut machines = Vec::from_iter(lab.machines.iter().zip(&lab.spec.machines));
+    machines.sort_by_key(|(_, spec)| std::cmp::Reverse(spec.weight));
+    for (machine, _) in machines {
         machine.send(Event::Start);
+        tokio::task::yield_now().await;
     }
     announce();
     tokio::select! {

@@ -4,7 +4,6 @@ mod artifacts;
 mod cables;
 mod cloud;
 mod console;
-mod cpus;
 mod down;
 mod driver;
 mod failure;

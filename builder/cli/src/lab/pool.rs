@@ -1,6 +1,6 @@
 //! `slipway lab pool`: boots and removes the machines of a pool. The lab calls them `POOL-1`, `POOL-2` and so on.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::thread;
@@ -20,11 +20,13 @@ use progress::{Amount, Outcome};
 use serde_json::json;
 
 use super::record::UpRecord;
-use super::{MachineName, cables, cloud, find_lab, labs, machine, running, status};
+use super::{MachineName, cables, cloud, find_lab, labs, machine, running, setup, status};
 use crate::Context;
 
 /// Each has a port of the switch, also while it is not in use.
 const MACHINES_MAX: usize = 32;
+/// More boots at once take so much CPU time from the control plane that it loses its leases.
+const BOOTS_PER_CPU: usize = 2;
 const POLL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
@@ -34,10 +36,10 @@ pub struct Args {
     pool: MachineName,
     /// Number of machines. Those above it shut down, and new ones get blank disks
     count: usize,
-    /// Return without waiting for new machines, for example if they need approval
+    /// Start all new machines at once and return, for example if they need approval. Default: boot two per CPU at a time
     #[arg(long)]
     no_wait: bool,
-    /// Fail if new machines are not up after this time
+    /// Fail if a new machine is not up this long after its start
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     timeout: u64,
 }
@@ -87,16 +89,18 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
     spec.machines.retain(|it| !surplus.contains(it));
     dir.write_spec(&spec)?;
     let new: Vec<&MachineSpec> = wanted.iter().filter(|it| !spec.machines.contains(it)).collect();
-    for machine in &new {
+    let mut start = |machine: &MachineSpec| {
         cloud::offer_config(&dir, &spec, machine, &cluster, pool)?;
         client.replace_disks(&machine.name)?;
         client.forward(SocketAddr::new(machine.address, node_api::PORT))?;
-        spec.machines.push((*machine).clone());
+        spec.machines.push(machine.clone());
         dir.write_spec(&spec)?;
         client.order(&machine.name, MachineOrder::Start, None)?;
-    }
-    if !args.no_wait {
-        wait_until_up(&dir, &new, Duration::from_secs(args.timeout), context)?;
+        Ok(())
+    };
+    match args.no_wait {
+        true => new.iter().try_for_each(|machine| start(machine))?,
+        false => boot_paced(&dir, &new, start, Duration::from_secs(args.timeout), context)?,
     }
     let names: Vec<&str> = wanted.iter().map(|machine| machine.name.as_str()).collect();
     match context.json {
@@ -121,22 +125,37 @@ fn power_off(cluster: &Path, site: &Site, machines: &[&MachineSpec]) -> Result<(
     Ok(())
 }
 
-fn wait_until_up(
+/// Starts the next machine whenever one is up.
+fn boot_paced(
     dir: &LabDir,
     machines: &[&MachineSpec],
+    mut start: impl FnMut(&MachineSpec) -> Result<()>,
     timeout: Duration,
     context: &Context,
 ) -> Result<()> {
-    let (task, started) = (context.progress.task("boot", "members", Amount::Unknown), Instant::now());
-    loop {
+    let task = context.progress.task("boot", "members", Amount::Steps(machines.len() as u64));
+    let at_once = BOOTS_PER_CPU * setup::host_cpus();
+    let (mut waiting, mut booting) = (machines.iter(), BTreeMap::new());
+    while waiting.len() + booting.len() > 0 {
+        for machine in waiting.by_ref().take(at_once - booting.len()) {
+            start(machine)?;
+            booting.insert(&machine.name, Instant::now());
+        }
         // Before, the console ends with the boot of the last machine with this name.
         thread::sleep(POLL);
-        let mut logs = status::boot_logs(dir)?.into_iter();
-        let late = logs.find(|(name, log)| log.up.is_none() && machines.iter().any(|it| it.name == *name));
-        let Some((name, log)) = late else { break };
-        let state = format!("{name}: {}", log.problem.clone().unwrap_or_else(|| status::services(&log)));
-        ensure!(started.elapsed() < timeout, "not up after {} s: {state}", timeout.as_secs());
-        task.message(&state);
+        let mut first_late = None;
+        for (name, log) in status::boot_logs(dir)? {
+            let Some(started) = booting.get(&name) else { continue };
+            if log.up.is_some() {
+                booting.remove(&name);
+                task.advance(1);
+                continue;
+            }
+            let state = format!("{name}: {}", log.problem.clone().unwrap_or_else(|| status::services(&log)));
+            ensure!(started.elapsed() < timeout, "not up after {} s: {state}", timeout.as_secs());
+            first_late.get_or_insert(state);
+        }
+        task.message(&first_late.unwrap_or_default());
     }
     task.finish(Outcome::Done(String::new()));
     Ok(())

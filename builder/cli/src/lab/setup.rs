@@ -17,7 +17,7 @@ use machine_config::{Arch, Part, RoleName, time_server};
 
 use super::artifacts::Artifacts;
 use super::hardware::{self, HardwareArgs};
-use super::{cables, cloud, cpus, pool};
+use super::{cables, cloud, pool};
 
 /// The image with the signed config.
 pub const CONFIG_DISK: &str = "config.img";
@@ -74,8 +74,7 @@ pub fn describe(
             options.only.is_empty() || options.only.iter().any(|name| name == machine.name.as_str())
         })
         .collect();
-    let vcpus =
-        (cpus::available().len() / chosen.len().saturating_sub(options.under_uml.len()).max(1)).max(1);
+    let vcpus = (host_cpus() / chosen.len().saturating_sub(options.under_uml.len()).max(1)).max(1);
     let cloud = cloud::platform(plan).map(|platform| platform.to_string());
     let balancer = balancer(plan);
     let api = balancer
@@ -86,11 +85,9 @@ pub fn describe(
     let reserved: Vec<IpAddr> = api.map(|api| api.ip()).into_iter().chain([network.gateway]).collect();
     let spares = if options.only.is_empty() { pool::spares(plan, &reserved)? } else { Vec::new() };
     let all: Vec<_> = chosen.iter().copied().chain((plan.machines.len()..).zip(&spares)).collect();
-    let parts: Vec<_> = all.iter().map(|(_, machine)| &machine.parts).collect();
-    let cpus = cpus::spread(&parts, &cpus::available());
     let mirror = format!("http://{}:{}", url_host(network.gateway), registry::PORT);
     let mut machines = Vec::new();
-    for ((index, machine), cpu) in all.iter().zip(cpus) {
+    for (index, machine) in &all {
         let emulator = options.emulator.clone().filter(|_| machine.arch == Arch::Arm64);
         let own =
             emulator.clone().map(|program| DriverSpec::Qemu { program, accelerator: lab::Accelerator::Tcg });
@@ -128,7 +125,7 @@ pub fn describe(
             emulator,
             address: machine.address.first,
             // QEMU has several threads, which the host's scheduler places better.
-            cpu: cpu.filter(|_| !is_qemu),
+            weight: (!is_qemu).then(|| machine.parts.iter().copied().map(weight).sum()),
             vcpus,
         });
     }
@@ -213,6 +210,20 @@ fn network(plan: &Plan, api: Option<SocketAddr>) -> Network {
         hosts: Vec::new(),
         names: names.into_iter().chain(time.map(|name| (name, gateway))).collect(),
         others: cables::subnets(plan),
+    }
+}
+
+pub(super) fn host_cpus() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// The relative CPU time that each part needs to boot, as measured.
+fn weight(part: Part) -> u32 {
+    match part {
+        Part::Lb => 2,
+        Part::Etcd => 7,
+        Part::ControlPlane => 16,
+        Part::Worker => 6,
     }
 }
 

@@ -182,7 +182,7 @@ mod tests {
             tpm: false,
             emulator: None,
             address: IpAddr::V4(Ipv4Addr::new(10, 77, 0, 21)),
-            cpu: None,
+            weight: None,
             vcpus: 1,
         }
     }
