@@ -71,6 +71,7 @@ impl Scene {
             .args(arguments)
             .current_dir(self.dir.path())
             .env("XDG_CONFIG_HOME", self.path("config"))
+            .env("SLIPWAY_DEBIAN_SNAPSHOT", "off")
             .env("SLIPWAY_STORE", self.path("store"))
             .env("XDG_STATE_HOME", self.path(state))
             .output()

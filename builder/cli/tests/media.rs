@@ -1,6 +1,7 @@
 //! Makes boot media from small files, and has other tools judge them.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may fail where it stands")]
 
+mod namespaces;
 #[allow(dead_code, reason = "these tools run in the sandbox")]
 mod reference_tools;
 
@@ -30,7 +31,7 @@ struct Bench {
 impl Bench {
     fn new() -> Option<Self> {
         let tools = BootTools::new(tools("boot")?).with_helper(Path::new(env!("CARGO_BIN_EXE_slipway")));
-        Some(Self { tools, dir: tempfile::tempdir().unwrap() })
+        namespaces::allow_sandbox().then(|| Self { tools, dir: tempfile::tempdir().unwrap() })
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -3,6 +3,8 @@
 //! As root, the important tests run a second time as an unprivileged user.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests, too")]
 
+mod namespaces;
+
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -14,19 +16,25 @@ use images::sandbox::{ExitReason, Sandbox, SandboxError};
 
 /// The uid of `nobody`.
 const ORDINARY: u32 = 65_534;
+/// Names a copy of `slipway`.
+const HELPER: &str = "SLIPWAY_TEST_HELPER";
 
 struct Bench {
     dir: tempfile::TempDir,
 }
 
 impl Bench {
-    fn new() -> Self {
+    fn new() -> Option<Self> {
+        namespaces::allow_sandbox().then(Self::unchecked)
+    }
+
+    fn unchecked() -> Self {
         Self { dir: tempfile::tempdir().unwrap() }
     }
 
     fn sandbox(&self) -> Sandbox {
         let mut sandbox = Sandbox::new(self.dir.path()).unwrap();
-        sandbox.helper(Path::new(env!("CARGO_BIN_EXE_slipway"))).readable(Path::new("/usr"), "/usr");
+        sandbox.helper(&helper()).readable(Path::new("/usr"), "/usr");
         sandbox
     }
 
@@ -45,6 +53,10 @@ impl Bench {
     }
 }
 
+fn helper() -> PathBuf {
+    std::env::var_os(HELPER).map_or_else(|| env!("CARGO_BIN_EXE_slipway").into(), PathBuf::from)
+}
+
 /// Repeats a test of this file as an unprivileged user, if this process may change users.
 fn repeat_unprivileged(test: &str) {
     if !nix::unistd::geteuid().is_root() {
@@ -53,8 +65,14 @@ fn repeat_unprivileged(test: &str) {
     }
     let temporary = tempfile::tempdir_in("/tmp").unwrap();
     std::os::unix::fs::chown(temporary.path(), Some(ORDINARY), Some(ORDINARY)).unwrap();
-    let output = Command::new(std::env::current_exe().unwrap())
+    // Other users cannot enter a checkout in /root.
+    let [tests, helper] = [std::env::current_exe().unwrap(), helper()].map(|program| {
+        assert!(Command::new("install").arg(&program).arg(temporary.path()).status().unwrap().success());
+        temporary.path().join(program.file_name().unwrap())
+    });
+    let output = Command::new(tests)
         .args(["--exact", test, "--nocapture"])
+        .env(HELPER, helper)
         .env("TMPDIR", temporary.path())
         .uid(ORDINARY)
         .gid(ORDINARY)
@@ -63,11 +81,14 @@ fn repeat_unprivileged(test: &str) {
         .unwrap();
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && said.contains("1 passed"), "as an ordinary user:\n{said}");
+    if let Some(skipped) = said.lines().find(|line| line.starts_with("SKIPPED")) {
+        let _ = writeln!(std::io::stdout(), "\n{skipped}");
+    }
 }
 
 #[test]
 fn a_step_sees_only_its_inputs() {
-    let bench = Bench::new();
+    let Some(bench) = Bench::new() else { return };
     let input = bench.dir.path().join("input");
     fs::write(&input, "from the host").unwrap();
     let mut sandbox = bench.sandbox();
@@ -89,7 +110,8 @@ fn a_step_sees_only_its_inputs() {
 
 #[test]
 fn a_step_has_no_network() {
-    let said = Bench::new().output("tail -n +3 /proc/net/dev; echo routes: $(tail -n +2 /proc/net/route)");
+    let Some(bench) = Bench::new() else { return };
+    let said = bench.output("tail -n +3 /proc/net/dev; echo routes: $(tail -n +2 /proc/net/route)");
     let interfaces: Vec<&str> =
         said.lines().filter_map(|line| line.split_once(':')).map(|(name, _)| name.trim()).collect();
     assert_eq!(interfaces, ["lo", "routes"], "{said}");
@@ -99,7 +121,8 @@ fn a_step_has_no_network() {
 
 #[test]
 fn host_name_time_zone_user_and_umask_are_constant() {
-    let said = Bench::new().output(
+    let Some(bench) = Bench::new() else { return };
+    let said = bench.output(
         "umask; uname -n; date -d @0 +%Z; id -u; id -g; pwd; echo $HOME $SOURCE_DATE_EPOCH $LANG; touch /out/f; stat -c %a /out/f",
     );
     assert_eq!(said, "0022\nslipway\nUTC\n0\n0\n/build\n/build 1700000000 C.UTF-8\n644\n");
@@ -108,7 +131,7 @@ fn host_name_time_zone_user_and_umask_are_constant() {
 
 #[test]
 fn steps_inherit_neither_environment_nor_descriptors() {
-    let bench = Bench::new();
+    let Some(bench) = Bench::new() else { return };
     // Without close-on-exec, like a descriptor of the shell.
     let leak = fs::File::open("/etc/hostname").or_else(|_| fs::File::open("/etc/passwd")).unwrap();
     let leaked = rustix::io::fcntl_dupfd_cloexec(&leak, 100).unwrap();
@@ -122,7 +145,7 @@ fn steps_inherit_neither_environment_nor_descriptors() {
 
 #[test]
 fn a_failed_step_shows_the_end_of_its_log() {
-    let bench = Bench::new();
+    let Some(bench) = Bench::new() else { return };
     let script = "for i in $(seq 1 100); do echo line $i; done; exit 3";
     let error = bench.run(&bench.sandbox(), script).unwrap_err();
     let text = error.to_string();
@@ -136,7 +159,7 @@ fn a_failed_step_shows_the_end_of_its_log() {
 
 #[test]
 fn a_step_that_cannot_start_has_its_own_error() {
-    let bench = Bench::new();
+    let Some(bench) = Bench::new() else { return };
     let error = bench.sandbox().run(&["/no/such"], "/build", &bench.log()).unwrap_err();
     assert!(matches!(&error, SandboxError::Refused(why) if why.contains("/no/such")), "{error}");
     let error = bench.sandbox().run(&["/bin/sh", "-c", "kill -9 $$"], "/build", &bench.log()).unwrap_err();
@@ -145,7 +168,7 @@ fn a_step_that_cannot_start_has_its_own_error() {
 
 #[test]
 fn orphans_of_a_step_are_killed() {
-    let bench = Bench::new();
+    let Some(bench) = Bench::new() else { return };
     let start = Instant::now();
     bench.output("(setsid sleep 1000 &) ; echo started");
     assert!(start.elapsed() < Duration::from_secs(60));
@@ -154,7 +177,7 @@ fn orphans_of_a_step_are_killed() {
 
 #[test]
 fn a_sandbox_ends_when_its_caller_is_killed() {
-    let bench = Bench::new();
+    let Some(bench) = Bench::new() else { return };
     if std::env::var_os("SLIPWAY_TEST_SLEEPS").is_some() {
         let _ = bench.run(&bench.sandbox(), "sleep 4321");
         return;
@@ -202,13 +225,13 @@ fn without_user_namespaces(id: &str, test: &str) -> Option<String> {
 #[test]
 fn root_builds_where_user_namespaces_are_forbidden() {
     let Some(said) = without_user_namespaces("0", "a_failed_step_shows_the_end_of_its_log") else { return };
-    assert!(said.contains("1 passed"), "{said}");
+    assert!(said.contains("1 passed") && !said.contains("SKIPPED"), "{said}");
 }
 
 #[test]
 fn unprivileged_users_learn_which_sysctl_forbids_user_namespaces() {
     if std::env::var_os("SLIPWAY_TEST_FORBIDDEN").is_some() {
-        let bench = Bench::new();
+        let bench = Bench::unchecked();
         println!("refused: {}", bench.run(&bench.sandbox(), "true").unwrap_err());
         return;
     }

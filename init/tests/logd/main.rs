@@ -58,11 +58,12 @@ fn odd_bytes_are_stored_unchanged_and_long_lines_in_parts() {
 fn followers_get_new_lines_at_once() {
     let machine = Machine::boot((1000, 1000, 1));
     let mut lines = machine.replies(Wanted { follow: true, ..Wanted::default() }).filter_map(line);
-    for n in 0..20 {
-        let written = Instant::now();
+    // A follower that only polls, once a second, needs 1,000 s. No single line has a limit, because hosts stall.
+    let began = Instant::now();
+    for n in 0..1000 {
         machine.write(format!("{n}\n").as_bytes());
         assert_eq!(lines.next().unwrap().shown(), n.to_string());
-        assert!(written.elapsed() < Duration::from_millis(500), "{:?}", written.elapsed());
+        assert!(began.elapsed() < Duration::from_secs(200), "only {n} lines have arrived");
     }
 }
 

@@ -91,6 +91,9 @@ const KERNEL_CRATES: [&str; 3] = ["nix", "rustix", "libc"];
 const UNSAFE_PATHS: [&str; 4] =
     ["init/sys/src/", "builder/images/src/sys.rs", "builder/cli/src/sys.rs", "qemu/src/sys.rs"];
 
+/// A skipped test counts as passed unless the runner sees this word.
+const SKIPPED: &str = "SKIPPED: ";
+
 /// Longer files need a "Long because" comment.
 const LINES_MAX: usize = 600;
 
@@ -111,7 +114,7 @@ pub fn run(root: &Path) -> Result<()> {
             let (name, found) = manifest(&path, &read()?)?;
             names.insert(name);
             errors.extend(found);
-        } else if path.starts_with("profiles/")
+        } else if (path.starts_with("profiles/") || path.starts_with("tests/components/"))
             // Descriptions of clusters belong to their operators.
             && !path.starts_with("profiles/examples/")
             && (path.ends_with(".toml") || path.ends_with(".lock"))
@@ -132,7 +135,7 @@ pub fn run(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Checks the places of unsafe code and the length of a file.
+/// Checks the places of unsafe code, the messages of skipped tests, and the length of a file.
 fn source(path: &str, text: &str) -> Vec<String> {
     let mut errors = Vec::new();
     let may_be_unsafe = UNSAFE_PATHS.iter().any(|home| path.starts_with(home));
@@ -142,6 +145,9 @@ fn source(path: &str, text: &str) -> Vec<String> {
         let marked = words.contains(&"allow") && words.contains(&"unsafe_code");
         let is_block = words.contains(&"unsafe")
             && (code.contains('{') || words.contains(&"fn") || words.contains(&"impl"));
+        if words.iter().any(|word| word.ends_with("println")) && code.contains(SKIPPED) {
+            errors.push(format!("{path}:{}: cargo test hides this line; use writeln! with stdout()", n + 1));
+        }
         if !may_be_unsafe && !code.contains('"') && (is_block || marked) {
             errors.push(format!(
                 "{path}:{}: unsafe code is only allowed in {}",

@@ -281,10 +281,10 @@ mod tests {
         assert_eq!(order(&mut merged, usize::MAX).await, ["a1", "b2", "a4", "a!", "b5", "b3"]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_silent_machine_delays_the_others_only_once() {
         let (mut merged, senders) = machines(&[("a", &[4, 6]), ("b", &[]), ("c", &[5, 7])]);
-        let started = std::time::Instant::now();
+        let started = tokio::time::Instant::now();
         assert_eq!(order(&mut merged, 2).await, ["a4", "c5"]);
         assert!((BATCH_WINDOW..BATCH_WINDOW * 2).contains(&started.elapsed()), "{:?}", started.elapsed());
         senders[1].try_send(at(1)).unwrap();

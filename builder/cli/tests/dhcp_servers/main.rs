@@ -5,6 +5,9 @@
 
 mod firmware;
 mod ipv6;
+#[path = "../namespaces/mod.rs"]
+#[allow(dead_code, reason = "other test programs use the rest")]
+mod namespaces;
 #[allow(dead_code, reason = "these tools run in namespaces")]
 #[path = "../reference_tools/mod.rs"]
 mod reference_tools;
@@ -62,7 +65,9 @@ fn main() -> ExitCode {
 
 fn trial(name: impl Into<String>, test: impl FnOnce(&mut Site) + Send + 'static) -> Trial {
     Trial::test(name, move || {
-        if let Some(tools) = reference_tools::tools("servers") {
+        if let Some(tools) = reference_tools::tools("servers")
+            && namespaces::allow(&["--map-root-user", "--net", "--mount"])
+        {
             test(&mut Site::new(&tools));
         }
         Ok(())

@@ -93,9 +93,11 @@ impl<T: Send + 'static> Replies<T> {
 #[cfg(test)]
 mod tests {
     use std::net::{SocketAddr, TcpListener};
-    use std::time::Instant;
+
+    use tokio::time::Instant;
 
     use super::*;
+    use crate::node::site::OutsideLab;
 
     /// Machines at these addresses, named m0 and so on.
     fn target(addresses: &[SocketAddr]) -> Target {
@@ -118,29 +120,33 @@ mod tests {
         replies.iter().map(|(machine, _)| machine.name.as_str()).collect()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_timeouts_of_dead_machines_do_not_add_up() {
         let (_listener, address) = silent();
         let started = Instant::now();
         let request = ApiRequest::new(node_api::Verb::Status);
         let limit = Duration::from_millis(200);
         let replies = send::<serde_json::Value>(&target(&[address; 3]), &request, limit).all().await;
-        assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
+        assert!(started.elapsed() < limit * 2, "{:?}", started.elapsed());
         assert_eq!(names(&replies), ["m0", "m1", "m2"]);
         assert!(
             replies.iter().all(|(_, reply)| reply.as_ref().is_err_and(|e| e.to_string().contains("0.2 s")))
         );
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn quick_replies_come_in_order_before_slow_ones() {
         let (_listener, silent) = silent();
-        // A closed port, where connecting fails at once.
-        let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let request = ApiRequest::new(node_api::Verb::Status);
         let limit = BATCH_WINDOW * 4;
         let started = Instant::now();
-        let target = target(&[closed, silent, closed, silent]);
+        let mut target = target(&[silent; 4]);
+        // These fail at once, and without I/O, during which the paused clock would advance.
+        target
+            .machines
+            .iter_mut()
+            .step_by(2)
+            .for_each(|it| it.address = Err(OutsideLab::Machine { lab: "test".to_owned() }));
         let mut replies = send::<serde_json::Value>(&target, &request, limit);
         assert_eq!(names(&replies.batch().await), ["m0", "m2"]);
         assert!(started.elapsed() < limit, "{:?}", started.elapsed());

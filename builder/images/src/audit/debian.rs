@@ -94,6 +94,7 @@ fn version(text: &str) -> Result<Version> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
     use std::process::Command;
 
     use serde_json::json;
@@ -121,7 +122,7 @@ mod tests {
         for (own, fixed) in versions.iter().flat_map(|own| versions.iter().map(move |fixed| (own, fixed))) {
             let Ok(is_older) = Command::new("dpkg").args(["--compare-versions", own, "lt", fixed]).status()
             else {
-                return println!("SKIPPED: no dpkg");
+                return writeln!(std::io::stdout(), "\nSKIPPED: no dpkg").unwrap();
             };
             let package = installed(Ecosystem::Debian, "linux", own);
             let found = find(&feed("trixie", "resolved", Some(fixed)), &[&package]).unwrap();
