@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use images::build::{BuildContext, Options};
 use images::fetch::{self, Sources};
 use images::lock::Lock;
-use images::profile::{Profiles, Source};
+use images::profile::{COMPONENT_DIRECTORIES, Profiles, Source};
 use images::recipe::{Job, cargo, go};
 use images::store::Store;
 use libtest_mimic::{Arguments, Trial};
@@ -93,12 +93,14 @@ fn compiles_for_arm64() -> Result<()> {
 }
 
 fn all_code_is_checked() -> Result<()> {
-    let components = Path::new(ROOT).join("profiles/components");
-    for entry in WalkDir::new(&components) {
-        let path = entry.context("listing the components")?.into_path();
-        let is_checked = MODULES.iter().any(|(directory, ..)| path.starts_with(components.join(directory)));
-        let is_go = path.extension().is_some_and(|extension| extension == "go");
-        ensure!(is_checked || !is_go, "{} is in no directory of MODULES", path.display());
+    for components in COMPONENT_DIRECTORIES.map(|place| Path::new(ROOT).join(place)) {
+        for entry in WalkDir::new(&components) {
+            let path = entry.context("listing the components")?.into_path();
+            let is_checked =
+                MODULES.iter().any(|(directory, ..)| path.starts_with(components.join(directory)));
+            let is_go = path.extension().is_some_and(|extension| extension == "go");
+            ensure!(is_checked || !is_go, "{} is in no directory of MODULES", path.display());
+        }
     }
     Ok(())
 }

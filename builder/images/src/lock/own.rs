@@ -174,6 +174,10 @@ impl Renewal<'_> {
         let mut sets: BTreeMap<_, _> = sets.collect::<Result<_>>()?;
         let (mut read, mut wanted) =
             (BTreeMap::new(), BTreeSet::from_iter(profiles.components.keys().cloned()));
+        // Only a checkout has the components of tests, and colleagues without one must get the same lock.
+        wanted.extend(
+            shipped.components.keys().filter(|name| Arch::split(name.as_str()).1 == Arch::X86_64).cloned(),
+        );
         for arch in Arch::ALL {
             let components = components.iter().copied().filter(|it| it.arch == arch);
             let (universe, suites) = archive.read(components.clone().filter_map(suite_of).collect(), arch)?;

@@ -26,6 +26,9 @@ pub use name::{ComponentName, Suite, ToolSetName};
 pub use role::{Role, RoleFile, Roles};
 pub use tools::ToolSet;
 
+/// Only a checkout has the components of tests. Of two with the same name, the later one counts.
+pub const COMPONENT_DIRECTORIES: [&str; 2] = ["tests/components", "profiles/components"];
+
 #[derive(Debug, Clone)]
 pub struct Profiles {
     /// The directory with `profiles/` and `kernel-config/`.
@@ -78,9 +81,11 @@ impl Profiles {
     pub fn load(root: &Path) -> Result<Self, ProfileError> {
         let profiles = root.join("profiles");
         let mut components = BTreeMap::new();
-        for directory in listed(&profiles.join("components"), |path| path.join("component.toml").is_file())? {
-            let versions = kubernetes::versions(Component::load(&directory)?)?;
-            components.extend(versions.into_iter().map(|component| (component.name.clone(), component)));
+        for place in COMPONENT_DIRECTORIES {
+            for directory in listed(&root.join(place), |path| path.join("component.toml").is_file())? {
+                let versions = kubernetes::versions(Component::load(&directory)?)?;
+                components.extend(versions.into_iter().map(|component| (component.name.clone(), component)));
+            }
         }
         let mut tools = BTreeMap::new();
         for path in listed(&profiles.join("tools"), is_toml)? {
