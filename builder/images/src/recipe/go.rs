@@ -24,6 +24,8 @@ const LDFLAGS: &str = "-s -w -buildid=";
 /// The linker drops debug information, so the compiler need not make it.
 const GCFLAGS: &str = "-gcflags=all=-dwarf=false";
 
+const FEW_PROCESSORS: usize = 4;
+
 pub(super) fn inputs(context: &BuildContext, component: &Component, source: &GoSource) -> Result<Inputs> {
     // Fails if the lock is older than go.sum.
     context.lock.component_packages(component)?;
@@ -127,10 +129,19 @@ fn sandbox(context: &BuildContext, component: &Component, source: &GoSource, job
     for (name, value) in environment(source.cgo) {
         sandbox.set(name, value);
     }
+    // Packages compile in parallel. With few CPUs, threads within each compiler only add a tenth to the CPU time.
+    if processors() <= FEW_PROCESSORS {
+        sandbox.set("GOMAXPROCS", "1");
+    }
+    sandbox.set("GOFLAGS", &format!("-mod=readonly -p={}", processors()));
     if source.cgo {
         sandbox.tools(&context.tools(compilers(component.arch))?);
     }
     Ok(sandbox)
+}
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 fn environment(cgo: bool) -> Vec<(&'static str, &'static str)> {
@@ -138,7 +149,6 @@ fn environment(cgo: bool) -> Vec<(&'static str, &'static str)> {
         ("GOROOT", "/go-toolchain"),
         ("GOMODCACHE", "/gomod"),
         ("GOCACHE", "/gocache"),
-        ("GOFLAGS", "-mod=readonly"),
         ("GOPROXY", "off"),
         ("GOSUMDB", "off"),
         ("GOTOOLCHAIN", "local"),
@@ -173,10 +183,8 @@ fn build_cache(context: &BuildContext, job: &Job) -> Result<PathBuf> {
 }
 
 fn command(source: &GoSource, binary: &GoBinary, to: &str) -> Vec<String> {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let mut command: Vec<String> =
         [GO, "build", "-trimpath", "-buildvcs=false", GCFLAGS].map(str::to_owned).into();
-    command.push(format!("-p={processors}"));
     if !source.tags.is_empty() {
         command.push(format!("-tags={}", source.tags.join(",")));
     }
@@ -231,7 +239,8 @@ mod tests {
     #[test]
     fn modules_with_the_same_client_for_kubernetes_share_its_dependencies() {
         let versions = |module: &str| {
-            let path = format!("{}/../../profiles/components/{module}/go.mod", env!("CARGO_MANIFEST_DIR"));
+            let top = if module == "e2e" { "tests" } else { "profiles" };
+            let path = format!("{}/../../{top}/components/{module}/go.mod", env!("CARGO_MANIFEST_DIR"));
             let text = fs::read_to_string(path).unwrap();
             let required = text
                 .lines()
