@@ -25,7 +25,7 @@ use super::record::{UpRecord, kubeconfig_path};
 use super::refresh::Refresh;
 use super::setup::{self, LabOptions};
 use super::watch::{self, Interrupt};
-use super::{cloud, down, driver, kubeconfig, labs, running, secure_boot, status};
+use super::{cloud, down, driver, kubeconfig, kubectl, labs, running, secure_boot, status};
 use crate::{Context, OUT, freshness, image_directory};
 
 /// The file that `slipway cluster new` puts into a cluster's directory.
@@ -375,16 +375,37 @@ fn print_result(
     } else {
         println!("lab {name}: up {:.1} s after power-on", took.as_secs_f64());
     }
-    println!("next: slipway lab status {name}");
+    if !record.ready.is_empty() {
+        show_nodes(dir);
+    }
+    let slipway = command_name();
+    println!("next: {slipway} lab status {name}");
     if !record.nodes.is_empty() {
         if !record.kubectl().exists() {
-            println!("      slipway build --component kubectl --out {}", record.images.display());
+            println!("      {slipway} build --component kubectl --out {}", record.images.display());
         }
-        println!("      slipway lab kubectl {name} -- get nodes");
+        println!("      {slipway} lab kubectl {name} -- get nodes");
     }
     if let Some(spare) = dir.read_spec()?.spares.first() {
-        println!("      slipway lab pool {name}/{} 2", super::pool::pool_of(spare));
+        println!("      {slipway} lab pool {name}/{} 2", super::pool::pool_of(spare));
     }
-    println!("      slipway lab down {name}");
+    println!("      {slipway} lab down {name}");
     Ok(())
+}
+
+/// The lab is up and detached by now, so a failure here is only a warning.
+fn show_nodes(dir: &LabDir) {
+    let list = ["get", "nodes", "--request-timeout=30s"];
+    match kubectl::command(dir).and_then(|mut kubectl| Ok(kubectl.args(list).status()?)) {
+        Ok(status) if status.success() => {}
+        Ok(status) => tracing::warn!("listing the nodes: kubectl ended with {status}"),
+        Err(error) => tracing::warn!("listing the nodes: {error:#}"),
+    }
+}
+
+/// For hints: after `cargo run`, there may be no `slipway` in `PATH`.
+fn command_name() -> &'static str {
+    let is_run_by_cargo =
+        std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == env!("CARGO_PKG_NAME"));
+    if is_run_by_cargo { "cargo run --" } else { "slipway" }
 }
