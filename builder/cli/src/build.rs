@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use fleet::cluster::{Plan, directory, keys};
 use images::build::{BuildContext, Options};
+use images::cache::Policy;
 use images::compose::TrustedKey;
 use images::emit::{Medium, RoleImage, SecureBootKey, Signatures};
 use images::lock::own;
@@ -121,8 +122,10 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     };
     for (arch, roles) in images {
         let order = Order { roles, ..order.clone() };
-        let options = Options { cold: args.cold, ..context.options() };
-        let mut build = context.build(options)?;
+        let mut build = context.build()?;
+        if args.cold {
+            build.options = Options { cold: true, cache: Policy::Never, ..build.options };
+        }
         args.kubernetes.apply(&mut build.profiles)?;
         add_cluster(&mut build, args.cluster.as_deref(), arch, context)?;
         if args.dev {

@@ -10,7 +10,7 @@ use images::profile::{Catalog, Profiles};
 use images::store::Store;
 use progress::Progress;
 
-use crate::{mirror, node, sources};
+use crate::{cache, mirror, node, sources};
 
 /// Settings that all commands share.
 #[derive(Debug)]
@@ -22,6 +22,7 @@ pub struct Context {
     pub(crate) root: Option<PathBuf>,
     pub(crate) store: Option<PathBuf>,
     pub(crate) downloads: mirror::MirrorArgs,
+    pub(crate) cache: cache::CacheArgs,
 }
 
 impl Context {
@@ -61,7 +62,8 @@ impl Context {
     }
 
     /// What downloads and builds need.
-    pub fn build(&self, options: Options) -> anyhow::Result<BuildContext> {
+    pub fn build(&self) -> anyhow::Result<BuildContext> {
+        let options = Options { cache: self.cache.policy()?, ..self.options() };
         let profiles = self.profiles()?;
         let lock = Lock::load(&profiles.lock_path())?;
         Ok(BuildContext::new(profiles, lock, self.store()?, self.progress.clone(), options))

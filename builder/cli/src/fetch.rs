@@ -36,7 +36,7 @@ pub struct Args {
 }
 
 pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
-    let mut build = context.build(context.options())?;
+    let mut build = context.build()?;
     crate::build::add_cluster(&mut build, args.cluster.as_deref(), args.arch, context)?;
     let profiles = &build.profiles;
     let mut written = None;

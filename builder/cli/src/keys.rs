@@ -91,7 +91,7 @@ fn secure_boot(args: SecureBoot, context: &Context) -> Result<()> {
     let directory = args.directory.map_or_else(keys::default_directory, Ok)?;
     let key = SecureBootKey::in_directory(&directory);
     ensure!(!key.exists(), "{} exists: name another directory, or delete it yourself", key.private.display());
-    let tools = fetch::tools(&context.build(context.options())?, TOOL_SET)?;
+    let tools = fetch::tools(&context.build()?, TOOL_SET)?;
     std::fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
     SecureBootKey::create(&BootTools::new(tools), &directory)?;
     if context.json {

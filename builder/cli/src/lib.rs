@@ -7,6 +7,7 @@ use clap::{Parser, Subcommand};
 use progress::Progress;
 
 pub mod build;
+pub mod cache;
 pub mod cluster;
 pub mod completion;
 pub mod config;
@@ -64,6 +65,8 @@ struct Global {
     store: Option<PathBuf>,
     #[command(flatten)]
     downloads: mirror::MirrorArgs,
+    #[command(flatten)]
+    cache: cache::CacheArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -74,6 +77,8 @@ enum Verb {
     Fetch(fetch::Args),
     /// Build images, kernels and tools
     Build(build::Args),
+    /// Share built components, so that other computers need not compile them
+    Cache(cache::Args),
     /// Rebuild a boot medium from source and compare
     Verify(verify::Args),
     /// Show the contents of images and disks
@@ -106,6 +111,7 @@ impl Cli {
             root: self.global.root.clone(),
             store: self.global.store.clone(),
             downloads: self.global.downloads.clone(),
+            cache: self.global.cache.clone(),
             progress: Progress::for_this_terminal(self.global.json),
         }
     }
@@ -127,6 +133,7 @@ impl Cli {
             Verb::Lock(args) => lock::run(&args, context),
             Verb::Fetch(args) => fetch::run(args, context),
             Verb::Build(args) => build::run(args, context),
+            Verb::Cache(args) => cache::run(args, context),
             Verb::Verify(args) => verify::run(args, context),
             Verb::Inspect(args) => inspect::run(args, context),
             Verb::Keys(args) => keys::run(args, context),

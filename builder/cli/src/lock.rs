@@ -43,7 +43,7 @@ fn of_cluster(cluster: &Path, args: &Args, context: &Context) -> Result<()> {
         cluster.join(PLAN).is_file(),
         "{name} has no {PLAN}: name the directory that slipway cluster new made"
     );
-    let mut build = context.build(context.options())?;
+    let mut build = context.build()?;
     let plan = fleet::cluster::directory::read_plan(cluster, &context.catalog()?)?;
     crate::build::add_settings(&mut build.profiles, &plan)?;
     let has_arm64 = plan.recipients().any(|machine| machine.arch == Arch::Arm64);

@@ -3,7 +3,7 @@
 use images::build::Options;
 use images::mirror::MirrorChoice;
 
-const HEADING: &str = "Downloads";
+pub(crate) const HEADING: &str = "Downloads";
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct MirrorArgs {

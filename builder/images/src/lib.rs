@@ -6,6 +6,7 @@
 pub mod audit;
 pub mod build;
 pub mod bundle;
+pub mod cache;
 pub mod compose;
 pub mod deb;
 pub mod emit;

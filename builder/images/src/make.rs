@@ -17,7 +17,7 @@ use crate::fetch::{self, Sources};
 use crate::host::{self, Work};
 use crate::profile::{Component, ComponentName, Profiles, Source};
 use crate::recipe::{linux_image, modules};
-use crate::sbom;
+use crate::{cache, sbom};
 
 /// The component that real machines boot.
 pub(crate) const KERNEL: &str = "kernel";
@@ -59,8 +59,9 @@ pub enum Made<'a> {
 }
 
 impl Order {
-    /// Fails with all that keeps this computer from making the order. Returns the components that the store lacks.
-    pub fn check<'a>(&self, build: &'a BuildContext) -> Result<Vec<&'a Component>> {
+    /// Takes components from the cache, and returns those that are left to build. Fails with all that keeps this computer
+    /// from making the order.
+    pub fn prepare<'a>(&self, build: &'a BuildContext) -> Result<Vec<&'a Component>> {
         let arch = build.profiles.arch;
         ensure!(
             arch == Arch::Arm64 || !self.media.contains(&Medium::Pi4),
@@ -72,6 +73,7 @@ impl Order {
                 modules::key(&self.signatures, &name)?;
             }
         }
+        cache::restore(build, components)?;
         host::check(
             build,
             Work { components, roles: &self.roles, out: &self.out, runs_tools: !self.media.is_empty() },
@@ -88,18 +90,35 @@ impl Order {
     }
 }
 
-/// Makes all of an order, and reports each part when it is finished.
-pub fn make(build: &Arc<BuildContext>, order: &Order, report: &dyn Fn(Made<'_>)) -> Result<()> {
-    let profiles = &build.profiles;
-    let names = order.all_components(profiles)?;
-    let missing = order.check(build)?;
+/// Brings components into the store, without images.
+pub fn components(
+    build: &Arc<BuildContext>,
+    names: &BTreeSet<ComponentName>,
+) -> Result<BTreeMap<ComponentName, Built>> {
+    cache::restore(build, names)?;
+    let work = Work { components: names, roles: &[], out: build.store.root(), runs_tools: false };
+    build_missing(build, names, host::check(build, work)?)
+}
+
+fn build_missing(
+    build: &Arc<BuildContext>,
+    names: &BTreeSet<ComponentName>,
+    missing: Vec<&Component>,
+) -> Result<BTreeMap<ComponentName, Built>> {
     if let Some(text) = Estimate::of(&missing).announcement() {
         build.progress.note(&text);
     }
     if !missing.is_empty() {
-        fetch::download_except_go(build, &Sources::of(profiles, missing)?)?;
+        fetch::download_except_go(build, &Sources::of(&build.profiles, missing)?)?;
     }
-    let built = build.build(&names)?;
+    build.build(names)
+}
+
+/// Makes all of an order, and reports each part when it is finished.
+pub fn make(build: &Arc<BuildContext>, order: &Order, report: &dyn Fn(Made<'_>)) -> Result<()> {
+    let profiles = &build.profiles;
+    let names = order.all_components(profiles)?;
+    let built = build_missing(build, &names, order.prepare(build)?)?;
     report(Made::Components(&built));
     for (name, built) in &built {
         let component = profiles.component(name)?;

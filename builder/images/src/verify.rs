@@ -24,7 +24,7 @@ pub fn verify(build: &Arc<BuildContext>, file: &Path, role: &str, trusted: Vec<T
     let signatures = Signatures::Of(published.clone());
     let mut order = Order { roles, components: Vec::new(), media, out, trusted, signer: None, signatures };
     // All media need the same of this computer, and the tools that find the file's kind are a download.
-    order.check(build)?;
+    order.prepare(build)?;
     let tools = BootTools::new(fetch::tools(build, TOOL_SET)?);
     fs::create_dir(&published).context("creating a directory for the comparison")?;
     let arch = build.profiles.arch;

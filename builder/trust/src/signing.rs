@@ -69,15 +69,18 @@ impl SigningKey {
 
     /// The key that verifies its signatures.
     pub fn public(&self) -> Result<envelope::PublicKey, SigningError> {
-        let public = minisign::PublicKey::from_secret_key(&self.0).map_err(SigningError::Open)?;
-        envelope::PublicKey::parse(&public.to_base64()).map_err(|_| SigningError::Public)
+        envelope::PublicKey::parse(&self.public_text()?).map_err(|_| SigningError::Public)
+    }
+
+    /// The public key in base64, as in the second line of its file.
+    pub fn public_text(&self) -> Result<String, SigningError> {
+        Ok(minisign::PublicKey::from_secret_key(&self.0).map_err(SigningError::Open)?.to_base64())
     }
 
     /// Signs `payload` and `comment`, and returns the envelope. It also has the public key, because the images of a
     /// release contain none.
     pub fn seal(&self, payload: &[u8], comment: &str) -> Result<Vec<u8>, SigningError> {
-        let public = minisign::PublicKey::from_secret_key(&self.0).map_err(SigningError::Open)?;
-        let comment = format!("{comment}{}{}", envelope::SIGNER, public.to_base64());
+        let comment = format!("{comment}{}{}", envelope::SIGNER, self.public_text()?);
         Ok(envelope::join(&self.sign(payload, &comment)?, payload))
     }
 

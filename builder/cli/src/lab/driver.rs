@@ -63,7 +63,7 @@ fn with_program(program: QemuProgram) -> DriverSpec {
 
 /// The locked QEMU for arm64 machines. It is downloaded if necessary.
 pub fn emulator(context: &Context) -> Result<QemuProgram> {
-    let tree = fetch::tools(&context.build(context.options())?, &Arch::Arm64.qualify(TOOLS))?;
+    let tree = fetch::tools(&context.build()?, &Arch::Arm64.qualify(TOOLS))?;
     Ok(QemuProgram { is_arm64: true, ..QemuProgram::in_tree(&tree)? })
 }
 
@@ -76,8 +76,7 @@ pub fn find(qemu: Wanted<'_>, context: &Context) -> Result<QemuProgram> {
     if !context.json {
         context.progress.note(&format!("{why:#}: using the locked QEMU"));
     }
-    let download =
-        || anyhow::Ok(QemuProgram::in_tree(&fetch::tools(&context.build(context.options())?, TOOLS)?)?);
+    let download = || anyhow::Ok(QemuProgram::in_tree(&fetch::tools(&context.build()?, TOOLS)?)?);
     download().with_context(|| {
         format!("downloading QEMU; or install {INSTALLED}, name one with --qemu, or use --driver uml")
     })
@@ -101,7 +100,7 @@ const TOOLS: &str = "qemu";
 
 /// Unpacks the tool set from the store.
 fn locked(context: &Context) -> Result<QemuProgram> {
-    Ok(QemuProgram::in_tree(&context.build(context.options())?.tools(TOOLS)?)?)
+    Ok(QemuProgram::in_tree(&context.build()?.tools(TOOLS)?)?)
 }
 
 fn on_path(program: &str) -> Option<PathBuf> {

@@ -57,12 +57,12 @@ impl<'a> Refresh<'a> {
     /// Fails with the obstacles of this computer, for a lab under QEMU.
     pub fn check(&self, context: &Context) -> Result<()> {
         let Some(order) = self.order(false)? else { return Ok(()) };
-        order.check(&context.build(context.options())?).map(drop).context(MAKING)
+        order.prepare(&context.build()?).map(drop).context(MAKING)
     }
 
     pub fn make(&self, is_uml: bool, context: &Context) -> Result<()> {
         let Some(order) = self.order(is_uml)? else { return Ok(()) };
-        make(&Arc::new(context.build(context.options())?), &order, &|_| ()).context(MAKING)?;
+        make(&Arc::new(context.build()?), &order, &|_| ()).context(MAKING)?;
         freshness::record(&order, &self.inputs)
     }
 

@@ -41,7 +41,7 @@ fn variables_with_key(template: &Path, context: &Context) -> Result<Vec<u8>> {
         "{} does not exist (create it with: slipway keys secure-boot)",
         key.private.display()
     );
-    let tree = fetch::tools(&context.build(context.options())?, TOOL_SET)?;
+    let tree = fetch::tools(&context.build()?, TOOL_SET)?;
     let work = tempfile::tempdir().context("creating a directory for firmware variables")?;
     let command = [
         "virt-fw-vars",

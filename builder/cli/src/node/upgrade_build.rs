@@ -136,7 +136,7 @@ fn order(roles: Vec<String>, medium: Medium, out: &Path) -> Result<Order> {
 
 /// With the cluster's settings, and this minor version of Kubernetes.
 fn prepare(plan: &Plan, minor: Option<&str>, arch: Arch, context: &Context) -> Result<BuildContext> {
-    let mut build = context.build(context.options())?;
+    let mut build = context.build()?;
     if let Some(minor) = minor {
         build.profiles.use_kubernetes(minor)?;
     }

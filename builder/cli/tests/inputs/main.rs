@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "what cannot be set up is a failed test")]
 
+mod cache;
 mod certificates;
 mod fetching;
 mod fixture;

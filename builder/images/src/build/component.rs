@@ -10,11 +10,13 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use image_format::Digest;
 use progress::{Amount, Outcome, Task};
 
 use super::BuildContext;
 use super::inputs::Inputs;
 use super::output::{self, Built};
+use crate::cache::Policy;
 use crate::profile::Component;
 use crate::recipe::{self, Job};
 use crate::sandbox::tail;
@@ -26,8 +28,16 @@ const LOG_INTERVAL: Duration = Duration::from_millis(500);
 /// The result in the store, if there is one.
 pub(super) fn find(context: &BuildContext, component: &Component) -> Result<Option<Built>> {
     let key = inputs(context, component)?.key();
-    let directory = context.store.entry_path(Area::Built, &key);
-    if directory.is_dir() { Built::load(key, directory).map(Some) } else { Ok(None) }
+    directory(context, &key).map(|directory| Built::load(key, directory)).transpose()
+}
+
+/// A result of this computer wins over one from a cache.
+pub(crate) fn directory(context: &BuildContext, key: &Digest) -> Option<PathBuf> {
+    let areas: &[Area] = match context.options.cache {
+        Policy::Never => &[Area::Built],
+        Policy::Stored | Policy::Ask(..) => &[Area::Built, Area::Cached],
+    };
+    areas.iter().map(|area| context.store.entry_path(*area, key)).find(|directory| directory.is_dir())
 }
 
 /// Builds the component, unless the store has the result.

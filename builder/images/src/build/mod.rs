@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context as _, Result};
 use progress::Progress;
 
+use crate::cache;
 use crate::lock::Lock;
 use crate::mirror::MirrorChoice;
 use crate::profile::{Component, ComponentName, Profiles};
@@ -47,6 +48,7 @@ pub struct Options {
     pub cargo_home: Option<PathBuf>,
     /// For downloads.
     pub mirror: MirrorChoice,
+    pub cache: cache::Policy,
 }
 
 impl Options {

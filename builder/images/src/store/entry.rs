@@ -15,6 +15,8 @@ pub enum Area {
     Trees,
     /// Outputs of components.
     Built,
+    /// Outputs of components that came from a cache. They are no evidence for `slipway verify`.
+    Cached,
     /// Compressed files of images.
     CompressedFiles,
     /// Images and other artifacts.
@@ -26,6 +28,7 @@ impl Area {
         match self {
             Area::Trees => "trees",
             Area::Built => "built",
+            Area::Cached => "cached",
             Area::CompressedFiles => "packs",
             Area::Images => "images",
         }

@@ -42,7 +42,7 @@ impl Store {
     pub fn open(root: &Path) -> Result<Self> {
         let root = std::path::absolute(root).map_err(failed("finding", root))?;
         for directory in
-            ["blobs/sha256", "partial", "trees", "built", "packs", "images", "go", "locks", "tmp"]
+            ["blobs/sha256", "partial", "trees", "built", "cached", "packs", "images", "go", "locks", "tmp"]
         {
             let path = root.join(directory);
             std::fs::create_dir_all(&path).map_err(failed("creating", &path))?;

@@ -89,6 +89,7 @@ fn make(destination: &Path, key: &signature::ReleaseKey) -> Result<()> {
     package::write(&images, &release)?;
     write_network_boot(&images, &release.join("slipway-network-boot.tar.zst"))?;
     write_updates(&images, &release.join("slipway-updates.tar.zst"))?;
+    write_cache(signer, &release.join("slipway-cache.tar.zst"))?;
     loud(slipway(&["fetch", "--output"])?.arg(release.join("slipway-sources.tar.zst")))?;
     for role in ROLES {
         let files = images.join(role);
@@ -124,7 +125,7 @@ fn sign(release: &Path, key: &signature::ReleaseKey) -> Result<()> {
 /// Builds all images into a directory of its own: other images trust the keys of this user.
 fn build(signer: &str) -> Result<PathBuf> {
     let images = target_dir().join("release-images");
-    let mut build = slipway(&["build", "--trust-first", "--out"])?;
+    let mut build = slipway(&["build", "--no-cache", "--trust-first", "--out"])?;
     build.arg(&images).args(COMPONENTS.into_iter().flat_map(|(_, name)| ["--component", name]));
     build.args(["--artifact=disk", "--artifact=iso", "--artifact=pxe", "--artifact=update"]);
     loud(build.args(["--update-key", signer]).args(ROLES))?;
@@ -182,6 +183,19 @@ fn write_updates(images: &Path, path: &Path) -> Result<()> {
     for role in ROLES {
         let name = format!("{role}.update");
         archive.add(&format!("updates/{name}"), &images.join(role).join(&name))?;
+    }
+    archive.finish()
+}
+
+/// Writes the components of all roles, so that users build images of their own without compiling.
+fn write_cache(signer: &str, path: &Path) -> Result<()> {
+    let cache = target_dir().join("release-cache");
+    make_empty(&cache)?;
+    loud(slipway(&["cache", "fill", "--no-cache", "--key", signer])?.arg(&cache))?;
+    let mut archive = Archive::create(path)?;
+    for entry in WalkDir::new(&cache).min_depth(1).sort_by_file_name() {
+        let entry = entry.context("listing the cache")?;
+        archive.add(&format!("cache/{}", entry.file_name().display()), entry.path())?;
     }
     archive.finish()
 }
