@@ -25,6 +25,7 @@ jobs:
           - cilium
           - clouds
           - cluster
+          - config-rollback
           - conformance
           - disasters
           - disks
@@ -47,10 +48,9 @@ jobs:
           - plugins
           - pools
           - release
+          - relocation
           - rolling-upgrades
           - tpm
-          - trials
-          - whole-life
     uses: ./.github/workflows/xtask.yml
     with:
       arguments: test --suite ${{ matrix.suite }}

@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use e2e::cluster::Cluster;
 use serde_json::json;
 
+use crate::cluster::Cluster;
 use crate::pod_image::{IPTABLES, Layer, go_sources};
 
 /// Go modules keep no file modes. Only Calico's fork of BIRD has `krt_tunnel`, which is for IP-in-IP.

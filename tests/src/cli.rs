@@ -1,7 +1,7 @@
 //! Runs `slipway`. `cargo xtask test` sets `SLIPWAY` to its path and `SLIPWAY_DRIVER` to the driver of machines.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, bail};
@@ -53,4 +53,9 @@ pub fn component(name: &str) -> Result<PathBuf> {
     let mut events = built.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let directory = events.find_map(|event| event["directory"].as_str().map(PathBuf::from));
     Ok(directory.with_context(|| format!("slipway build names no directory of {name}"))?.join("files"))
+}
+
+/// A path as an argument.
+pub fn text(path: &Path) -> String {
+    path.to_string_lossy().into_owned()
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::api::Client;
+use crate::cli::text;
 use crate::{cli, wait};
 
 const NAME: &str = "lb1";
@@ -250,10 +251,6 @@ impl Drop for Machine<'_> {
             eprintln!("stopping lab {}: {error:#}", self.setup.lab);
         }
     }
-}
-
-fn text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
 }
 
 /// Copies a file or directory. Sparse files stay sparse.

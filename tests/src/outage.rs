@@ -9,11 +9,11 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use e2e::cluster::Cluster;
-use e2e::{cli, wait};
 
-use crate::cluster::TIMEOUT;
-use crate::ha::Process;
+use crate::cli;
+use crate::cluster::Cluster;
+use crate::process::Process;
+use crate::wait::{self, TIMEOUT};
 
 const CONFIG_MAP: &str = "/api/v1/namespaces/default/configmaps/gaps";
 /// "Clients connect again within 3 s."
@@ -118,6 +118,7 @@ pub fn longest_gap(done: &AtomicBool, request: impl Fn(u32) -> Result<()> + Sync
 }
 
 /// `kubectl proxy`, which adds the admin's certificate to requests.
+#[derive(Debug)]
 pub struct Proxy {
     _process: Process,
     port: u16,

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use e2e::cli;
-use e2e::cluster::Cluster;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::cli;
+use crate::cluster::Cluster;
 use crate::site_tools::output;
 
 /// Debian makes these in maintainer scripts.
@@ -20,6 +20,7 @@ pub const IPTABLES: &str = r#"for name in ip{,6}tables; do for end in '' -save -
     mkdir -p etc/iproute2 && touch etc/iproute2/rt_tables
     printf 'icmp 1 ICMP\ntcp 6 TCP\nudp 17 UDP\n' > etc/protocols"#;
 
+#[derive(Debug)]
 pub struct Layer(TempDir);
 
 impl Layer {

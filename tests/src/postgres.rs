@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use e2e::cluster::Cluster;
 
+use crate::cluster::Cluster;
 use crate::pod_image::Layer;
 
 pub const POD: &str = "db-0";

@@ -1,4 +1,4 @@
-//! The cluster that several tests share. The host has memory for one, so the next one replaces it.
+//! The cluster that several tests share. A test program has one at a time, so the next one replaces it.
 
 use std::any::Any;
 use std::sync::{Mutex, PoisonError};

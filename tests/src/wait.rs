@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
+/// Enough for one step of a cluster under User-mode Linux.
+pub const TIMEOUT: Duration = Duration::from_secs(240);
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Calls `check` until it returns `Ok`. After `timeout` the last error is returned.

@@ -1,4 +1,4 @@
-//! README and docs name only commands, options and pages that exist. `tests/booted/docs.rs` runs their commands.
+//! README and docs name only commands, options and pages that exist. `tests/booted/docs/mod.rs` runs their commands.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 

@@ -11,13 +11,11 @@ use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::cluster::Cluster;
 use e2e::machine::copy;
-use e2e::{cli, wait};
+use e2e::process::Process;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{changes, cli, descriptions, postgres, shared, site_tools};
 use libtest_mimic::Trial;
 use serde_json::{Value, json};
-
-use crate::cluster::TIMEOUT;
-use crate::ha::Process;
-use crate::{life, postgres, shared, site_tools, sites};
 
 /// More lines of `[config]`.
 const CONFIG: &str = r#"
@@ -38,7 +36,9 @@ struct Company {
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Company) -> Result<()>| {
-        Trial::test(format!("company::{name}"), move || shared::run(module_path!(), boot, test))
+        Trial::test(format!("addons::corporate_network::{name}"), move || {
+            shared::run(module_path!(), boot, test)
+        })
     };
     vec![
         trial("an_image_is_pulled_through_squid_with_a_private_ca", pulled),
@@ -58,7 +58,7 @@ fn boot() -> Result<Company> {
     let (squid, port) = (tempfile::tempdir()?, server["port"].to_string());
     let proxy_port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port().to_string();
     let proxy = start_squid(squid.path(), &proxy_port, &port)?;
-    let example = sites::example("proxy")?;
+    let example = descriptions::example("proxy")?;
     let description = example.split("[[machine]]").take(2).collect::<Vec<_>>().join("[[machine]]");
     let description = description
         .replace("3128", &proxy_port)
@@ -73,7 +73,7 @@ fn boot() -> Result<Company> {
         cli::run(["cluster", "new", description, "--output", files]).map(drop)
     })?;
     postgres::load_image(&cluster)?;
-    wait::until("the pod exists", TIMEOUT, || cluster.apply(include_str!("company.yaml")))?;
+    wait::until("the pod exists", TIMEOUT, || cluster.apply(include_str!("corporate_network.yaml")))?;
     cluster.kubectl(&["wait", NAMESPACE, "pod/host", "--for=condition=Ready", "--timeout=4m"])?;
     Ok(Company { cluster, server, _processes: [process, proxy], squid })
 }
@@ -179,13 +179,13 @@ fn files(Company { cluster, server, .. }: &Company) -> Result<()> {
 
 fn changed(Company { cluster, .. }: &Company) -> Result<()> {
     let description = fs::read_to_string(cluster.files().join("cluster.toml"))?;
-    life::describe(
+    changes::describe(
         cluster,
         &description
             .replace("maxPods = 200", "maxPods = 150")
             .replace("vm.max_map_count", "net.core.somaxconn"),
     )?;
-    let printed = life::change(cluster, &["apply"])?;
+    let printed = changes::change(cluster, &["apply"])?;
     ensure!(printed.contains("restarted containerd, kubelet\n"), "{printed}");
     shows("\"pods\":\"150\"", || Ok(cluster.get(&["node", "s1"])?["status"].to_string()))?;
     shows("262144\n1048576", || {

@@ -5,12 +5,10 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use e2e::cli;
+use e2e::site_tools::output;
+use e2e::{cli, shared};
 use libtest_mimic::Trial;
 use toml::{Table, Value};
-
-use crate::shared;
-use crate::site_tools::output;
 
 /// Settings that containerd's default config does not show.
 const CONTAINERD: [&str; 3] =
@@ -18,7 +16,7 @@ const CONTAINERD: [&str; 3] =
 const HEAD: &str = "# Generated: SLIPWAY_WRITE=1 cargo xtask test --no-check known_settings\n";
 
 pub fn trial() -> Trial {
-    shared::alone("known_settings::the_known_settings_are_those_of_the_programs", compare)
+    shared::alone("addons::known_settings::the_known_settings_are_those_of_the_programs", compare)
 }
 
 fn compare() -> Result<()> {

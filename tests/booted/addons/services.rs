@@ -2,24 +2,21 @@
 //!
 //! The tests share the cluster of `workloads`, and run in order.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::Cluster;
+use e2e::failover::machine_up;
+use e2e::metallb::{announcer, get};
+use e2e::outage::longest_gap;
 use e2e::{cli, wait};
 use libtest_mimic::Trial;
-use serde_json::Value;
 
-use crate::ha::machine_up;
-use crate::outage::longest_gap;
-use crate::workloads;
+use super::workloads;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// A request without an answer in this time has failed.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client continues after a machine has lost its power.
 const OBSERVED: Duration = Duration::from_secs(30);
 /// Speakers miss a lost one after 5 s.
@@ -48,7 +45,7 @@ spec:
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
-        Trial::test(format!("addons::{name}"), move || workloads::on_cluster(test))
+        Trial::test(format!("addons::services::{name}"), move || workloads::on_cluster(test))
     };
     vec![
         trial("kubectl_top_shows_nodes_and_pods", top),
@@ -85,16 +82,6 @@ fn forwarded(cluster: &Cluster) -> Result<SocketAddr> {
     ensure!(address.starts_with("10.77.0.24") || address == "10.77.0.250", "{address} is not in the range");
     let port = cli::run(["lab", "forward", &format!("{address}:80"), "--lab", cluster.lab()])?;
     port.trim().parse().with_context(|| format!("slipway lab forward printed {port:?}"))
-}
-
-pub fn get(address: SocketAddr) -> Result<()> {
-    let mut stream = TcpStream::connect(address).context("connecting")?;
-    stream.set_read_timeout(Some(REQUEST_TIMEOUT)).context("setting a timeout")?;
-    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").context("writing a request")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).context("reading an answer")?;
-    ensure!(answer.contains("slipway ok"), "{answer:?}");
-    Ok(())
 }
 
 fn autoscaler(cluster: &Cluster) -> Result<()> {
@@ -160,14 +147,4 @@ fn without_worker(cluster: &Cluster, web: SocketAddr, lost: &str) -> Result<()> 
     })?;
     println!("metrics and DNS answered after {:.1} s more", started.elapsed().as_secs_f64());
     Ok(())
-}
-
-/// The machine that has announced the address last.
-pub fn announcer(cluster: &Cluster, web: SocketAddr) -> Result<String> {
-    let status: Value = serde_json::from_str(&cli::run(["lab", "status", cluster.lab(), "--json"])?)
-        .context("reading slipway lab status")?;
-    let forwards = status["forwards"].as_array().context("the lab forwards nothing")?;
-    let forward = forwards.iter().find(|forward| forward["host"] == web.to_string().as_str());
-    let machine = forward.and_then(|forward| forward["machine"].as_str());
-    machine.map(str::to_owned).with_context(|| format!("no machine has the address of {web}"))
 }

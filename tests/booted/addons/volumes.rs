@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::cluster::Cluster;
-use e2e::wait;
+use e2e::nodes::rebooted;
+use e2e::postgres;
+use e2e::wait::{self, TIMEOUT};
 use libtest_mimic::Trial;
 
-use crate::cluster::{TIMEOUT, rebooted};
-use crate::{postgres, workloads};
+use super::workloads;
 
 pub const OBJECTS: &str = include_str!("volumes.yaml");
 /// How long the NFS server is away.
@@ -18,7 +19,7 @@ const OUTAGE: Duration = Duration::from_secs(60);
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
-        Trial::test(format!("volumes::{name}"), move || workloads::on_cluster(test))
+        Trial::test(format!("addons::volumes::{name}"), move || workloads::on_cluster(test))
     };
     vec![
         trial("a_full_volume_has_the_size_of_its_claim_and_leaves_the_machine_its_space", full_volume),

@@ -4,46 +4,29 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Stdio};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use e2e::checkout::{change_profile, copy_checkout, shorten_trial};
+use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
+use e2e::commands::slipway;
 use e2e::machine::{Machine, Setup};
-use e2e::{cli, wait};
+use e2e::upgrade::{boot, setup, upgrade};
+use e2e::versions::{IN_INITRAMFS, IN_SLOT, changed, faulty, good, is_replaced};
+use e2e::{shared, wait};
 use fscommon::StreamSlice;
 use image_format::disk::{self, ESP, Partition, SLOT_A, SLOT_B};
 use image_format::fat::Volume;
 use libtest_mimic::Trial;
 
-use crate::upgrade::{
-    Keys, boot, build, change_file, change_profile, copy_checkout, setup, shorten_trial, slipway, text,
-    upgrade,
-};
-
 const LAB: &str = "e2e-bad-upgrade";
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Longer than a boot up to PID 1.
 const HANG: Duration = Duration::from_secs(5);
-
-/// The beginning of `init` in a version with faults. The file `/fault` in the initramfs or in the slot selects one.
-const FAULTS: &str = r#"fn first_process(arguments: &[String]) -> ExitCode {
-    match std::fs::read_to_string("/fault").unwrap_or_default().as_str() {
-        "exit" => return ExitCode::FAILURE,
-        "hang" => loop {
-            std::thread::park();
-        },
-        "crash" => drop(std::thread::spawn(|| {
-            std::thread::sleep(std::time::Duration::from_secs(4));
-            std::process::abort();
-        })),
-        _ => {}
-    }
-"#;
-const IN_INITRAMFS: &str = "/boot/initramfs/fault";
-pub const IN_SLOT: &str = "/fault";
 
 /// For User-mode Linux.
 pub fn trials() -> Vec<Trial> {
@@ -74,30 +57,7 @@ pub fn on_qemu() -> Vec<Trial> {
 }
 
 fn trial(name: &str, test: fn() -> Result<()>) -> Trial {
-    crate::shared::alone(&format!("bad_upgrade::{name}"), test)
-}
-
-/// Builds an update with a fault in `init`.
-pub fn faulty(setup: &Setup, fault: &str, place: &str) -> Result<PathBuf> {
-    changed(setup, |checkout| {
-        change_file(checkout, "init/src/main.rs", FAULTS.lines().next().unwrap_or_default(), FAULTS)?;
-        let file = format!("[[files.text]]\npath = \"{place}\"\ntext = \"{fault}\"\n\n[[files.text]]");
-        change_profile(checkout, "components/skeleton/component.toml", "[[files.text]]", &file)
-    })
-}
-
-/// Builds an update from a changed copy of the checkout.
-fn changed(setup: &Setup, change: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
-    let (checkout, keys) = (setup.path("checkout"), Keys::of(&[])?);
-    copy_checkout(&checkout)?;
-    change(&checkout)?;
-    build(setup, "update", &keys, &[&keys], &["--root", &text(&checkout)])
-}
-
-/// Builds an update without a fault, which trusts one more key than the disk image.
-pub fn good(setup: &Setup) -> Result<PathBuf> {
-    let (own, other) = (Keys::of(&[])?, Keys::of(&[&text(&setup.path("keys"))])?);
-    build(setup, "update", &own, &[&own, &other], &[])
+    shared::alone(&format!("bad_upgrades::faults::{name}"), test)
 }
 
 /// Starts `slipway upgrade` in the background.
@@ -126,13 +86,6 @@ fn interrupt(setup: &Setup, machine: &Machine<'_>, update: &Path, text: &str, af
 /// Upgrades until the machine boots the new version for the first time.
 fn begin(setup: &Setup, machine: &Machine<'_>, update: &Path) -> Result<()> {
     interrupt(setup, machine, update, "lab: boot entry", Duration::ZERO)
-}
-
-/// Upgrades to a version that the machine replaces without help.
-pub fn is_replaced(setup: &Setup, update: &Path) -> Result<()> {
-    let (succeeded, printed) = slipway(setup, &["upgrade", &text(update)])?;
-    ensure!(!succeeded && printed.contains("it crashed, hung"), "{printed}");
-    Ok(())
 }
 
 /// Waits until the old version runs and reports the failure of the new one, after three reboots.
@@ -236,7 +189,7 @@ fn without_kubelet() -> Result<()> {
     let build = ["build", "single", "--artifact", "update"];
     cli::run([&build[..], &["--root", &text(&checkout), "--out", &text(&out)]].concat())?;
 
-    let description = include_str!("../../profiles/examples/single.toml");
+    let description = include_str!("../../../profiles/examples/single.toml");
     let cluster = Cluster::boot_with(description, &["--driver", "uml", "--boot", "disk"])?;
     let (update, files) = (text(&out.join("single/single.update")), text(&cluster.files()));
     let output = cli::attempt(["upgrade", &update, "--node", "s1", "--cluster", &files])?;

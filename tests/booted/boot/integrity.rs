@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use e2e::cli;
 use e2e::machine::Setup;
+use e2e::{cli, shared};
 use libtest_mimic::Trial;
 
 pub fn trials() -> Vec<Trial> {
@@ -22,7 +22,7 @@ pub fn on_qemu() -> Trial {
 }
 
 fn trial(name: &str, test: fn() -> Result<()>) -> Trial {
-    crate::shared::alone(&format!("integrity::{name}"), test)
+    shared::alone(&format!("boot::integrity::{name}"), test)
 }
 
 fn changed_config() -> Result<()> {

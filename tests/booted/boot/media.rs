@@ -10,6 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use e2e::machine::{Machine, Setup, copy};
+use e2e::shared;
 use libtest_mimic::Trial;
 use serde_json::Value;
 
@@ -47,7 +48,7 @@ const TESTS: [(&str, Test); 8] = [
     ("a_medium_starts_a_new_disk_image_rather_than_using_a_blank_disk", new_disk_image),
 ];
 
-pub fn trials() -> Vec<Trial> {
+pub fn on_qemu() -> Vec<Trial> {
     let paths = PATHS.map(|(name, options, root)| trial(name, move || boots(options, root)));
     let others = TESTS.map(|(name, test)| trial(name, test));
     paths.into_iter().chain(others).collect()
@@ -59,7 +60,7 @@ pub fn without_firmware() -> Trial {
 }
 
 fn trial(name: &str, test: impl FnOnce() -> Result<()> + Send + 'static) -> Trial {
-    crate::shared::alone(&format!("machines::{name}"), test)
+    shared::alone(&format!("boot::media::{name}"), test)
 }
 
 fn boots(options: &[&str], root: &str) -> Result<()> {

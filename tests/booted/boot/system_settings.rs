@@ -4,15 +4,13 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 
 use anyhow::{Context, Result, ensure};
+use e2e::descriptions::described;
 use e2e::machine::Setup;
-use e2e::{cli, wait};
+use e2e::nodes::link_with;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{lab_files, shared};
 use libtest_mimic::Trial;
 use serde_json::json;
-
-use crate::cluster::TIMEOUT;
-use crate::links::{described, link_with};
-use crate::upgrade::{self, text};
-use crate::{network_boot, shared};
 
 const LAB: &str = "e2e-system";
 const SERVER: &str = r#"
@@ -29,34 +27,14 @@ cards = ["00:12.0"]
 mtu = 9000
 "#;
 
-pub fn trials() -> Vec<Trial> {
-    vec![shared::alone("system::a_machine_returns_from_a_wrong_kernel_argument", wrong_argument)]
-}
-
 pub fn on_qemu() -> Vec<Trial> {
     vec![
         shared::alone(
-            "system::a_signed_image_has_the_arguments_modules_nics_and_agents_of_its_description",
+            "boot::system_settings::a_signed_image_has_the_arguments_modules_nics_and_agents_of_its_description",
             server,
         ),
-        shared::alone("system::a_machine_enrols_over_a_vlan_on_a_bond", enrols),
+        shared::alone("boot::system_settings::a_machine_enrols_over_a_vlan_on_a_bond", enrols),
     ]
-}
-
-fn wrong_argument() -> Result<()> {
-    let mut setup = Setup::described(LAB, |demo| format!("{demo}[system]\nkernel-arguments = ['works=1']"))?;
-    let cluster = text(&setup.path("cluster"));
-    setup.build_disk_image(&["--cluster", &cluster])?;
-    let _machine = upgrade::boot(&setup)?;
-    // The kernel then cannot mount the system.
-    setup.edit("works=1", "initcall_blacklist=erofs_module_init")?;
-    let out = text(&setup.path("wrong"));
-    cli::run(["build", "lb", "--artifact", "update", "--cluster", &cluster, "--out", &out])?;
-    let (succeeded, printed) = upgrade::slipway(&setup, &["upgrade", &format!("{out}/lb/lb.update")])?;
-    ensure!(!succeeded && printed.contains("went back"), "slipway upgrade prints {printed}");
-    let (_, messages) = upgrade::slipway(&setup, &["dmesg"])?;
-    ensure!(messages.contains("works=1"), "{messages}");
-    Ok(())
 }
 
 fn server() -> Result<()> {
@@ -77,7 +55,7 @@ fn server() -> Result<()> {
     machine.fault(&["unplug", "0"])?;
     ensure!(link_with(&client, "lb1", "10.77.0.10/24")?["name"] == "bond-machines");
 
-    let agent = UnixStream::connect(network_boot::sockets(LAB)?.join("guest-agent"))?;
+    let agent = UnixStream::connect(lab_files::sockets(LAB)?.join("guest-agent"))?;
     agent.set_read_timeout(Some(TIMEOUT))?;
     let send = |command: &str| writeln!(&agent, "{}", json!({ "execute": command }));
     let mut answers = BufReader::new(&agent).lines();

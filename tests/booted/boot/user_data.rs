@@ -5,11 +5,9 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use e2e::machine::Setup;
-use e2e::{cli, wait};
+use e2e::wait::{self, TIMEOUT};
+use e2e::{cli, shared, site_tools};
 use libtest_mimic::Trial;
-
-use crate::cluster::TIMEOUT;
-use crate::{shared, site_tools};
 
 /// genisoimage gets the options of Proxmox and of OpenStack's Nova.
 const MAKE: &str = r#"
@@ -22,7 +20,7 @@ const MAKE: &str = r#"
     for format in nocloud config-drive; do "$SLIPWAY" config disk lb1 --cluster cluster --format $format --output $format; done"#;
 
 pub fn trial() -> Trial {
-    shared::alone("user_data::a_machine_finds_its_config_in_user_data_of_all_tools", boots)
+    shared::alone("boot::user_data::a_machine_finds_its_config_in_user_data_of_all_tools", boots)
 }
 
 fn boots() -> Result<()> {

@@ -9,20 +9,14 @@ use anyhow::{Context as _, Result, ensure};
 use e2e::cli;
 use e2e::cluster::Cluster;
 
-const SINGLE: &str = include_str!("../../profiles/examples/single.toml");
-const PAGE: &str = include_str!("../../docs/git.md");
+const SINGLE: &str = include_str!("../../../profiles/examples/single.toml");
+const PAGE: &str = include_str!("../../../docs/git.md");
 const REGISTRY: &str =
     "[[registry]]\nhost = 'registry.example'\ncredentials = { username = 'a', password = 'hunter2' }\n";
 
 struct Team {
     cluster: Cluster,
     homes: tempfile::TempDir,
-}
-
-/// `XDG_CONFIG_HOME` or `XDG_STATE_HOME` of the real user.
-fn own(variable: &str, default: &str) -> PathBuf {
-    let default = || std::env::home_dir().unwrap_or_default().join(default);
-    std::env::var_os(variable).map_or_else(default, PathBuf::from)
 }
 
 impl Team {
@@ -85,6 +79,12 @@ impl Team {
         team.run("Ann", r#"git init --bare --initial-branch=main "$REPOSITORY""#)?;
         Ok(team)
     }
+}
+
+/// `XDG_CONFIG_HOME` or `XDG_STATE_HOME` of the real user.
+fn own(variable: &str, default: &str) -> PathBuf {
+    let default = || std::env::home_dir().unwrap_or_default().join(default);
+    std::env::var_os(variable).map_or_else(default, PathBuf::from)
 }
 
 pub fn test() -> Result<()> {

@@ -2,31 +2,32 @@
 //!
 //! Most tests share a cluster on one machine.
 
+mod git_workflow;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
+use e2e::changes::{change, describe};
+use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::manifests::{self, FILE};
+use e2e::shared;
+use e2e::upgrade::{self, Keys};
+use e2e::wait::{self, TIMEOUT};
 use libtest_mimic::Trial;
 use serde_json::{Value, json};
 
-use crate::cluster::TIMEOUT;
-use crate::life::{change, describe};
-use crate::own_objects::{self, FILE};
-use crate::upgrade::{self, Keys, text};
-use crate::{shared, two_clones};
-
-const SINGLE: &str = include_str!("../../profiles/examples/single.toml");
+const SINGLE: &str = include_str!("../../../profiles/examples/single.toml");
 const OBJECTS: &str = include_str!("changes.yaml");
 /// The API server refuses the port. Another client has a Service of this name.
 const REFUSED: &str =
     "---\n{apiVersion: v1, kind: Service, metadata: {name: helm}, spec: {ports: [{port: 0}]}}\n";
 
 pub fn trials() -> Vec<Trial> {
-    let boot = || own_objects::boot_with(SINGLE, OBJECTS);
+    let boot = || manifests::boot_with(SINGLE, OBJECTS);
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
         Trial::test(format!("changes::{name}"), move || shared::run(module_path!(), boot, test))
     };
@@ -41,7 +42,7 @@ pub fn trials() -> Vec<Trial> {
         trial("a_snapshot_restores_after_the_key_of_its_secrets_was_replaced", restored),
         shared::alone("changes::a_new_endpoint_is_applied_with_the_lock", new_endpoint),
         shared::alone("changes::the_signing_key_is_replaced_as_the_docs_say", signing_key),
-        shared::alone("changes::two_clones_follow_the_docs_on_git", two_clones::test),
+        shared::alone("changes::two_clones_follow_the_docs_on_git", git_workflow::test),
     ]
 }
 

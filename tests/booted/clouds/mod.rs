@@ -7,15 +7,13 @@ use anyhow::{Result, ensure};
 use e2e::api::Client;
 use e2e::application::Application;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::nodes::rebooted;
+use e2e::pools::{members, resize};
+use e2e::wait::{self, TIMEOUT};
+use e2e::{calico, changes, cli, rolling_upgrade, shared};
 use libtest_mimic::Trial;
 
-use crate::cluster::{TIMEOUT, rebooted};
-use crate::plugins::calico;
-use crate::pools::{members, resize};
-use crate::{life, rolling_upgrade, shared};
-
-const AWS: &str = include_str!("../../profiles/examples/aws.toml");
+const AWS: &str = include_str!("../../../profiles/examples/aws.toml");
 const ROLES: [&str; 2] = ["stacked", "worker"];
 
 pub fn trials() -> Vec<Trial> {
@@ -33,7 +31,7 @@ fn each_cloud() -> Result<()> {
     for platform in ["aws", "gcp", "azure", "openstack", "hetzner"] {
         let description = format!(
             "{}\n[system]\nplatform = '{platform}'",
-            include_str!("../../profiles/examples/demo.toml")
+            include_str!("../../../profiles/examples/demo.toml")
         );
         let cluster = Cluster::boot_with(
             &description,
@@ -47,7 +45,7 @@ fn each_cloud() -> Result<()> {
 
 /// This test takes the part of the controller manager.
 fn controller() -> Result<()> {
-    let pool = include_str!("../../profiles/examples/pool.toml");
+    let pool = include_str!("../../../profiles/examples/pool.toml");
     let cluster =
         Cluster::boot(&format!("{pool}[system]\nplatform = 'gcp'\n[kubernetes]\ncloud-controller = true"))?;
     let node = cluster.node_ready("s1", TIMEOUT)?;
@@ -152,6 +150,6 @@ fn boot(images: &Path) -> Result<Cluster> {
         ensure!(error.contains("run slipway cluster apply"), "{error}");
         Ok(())
     })?;
-    println!("{}", life::change(&cluster, &["apply"])?);
+    println!("{}", changes::change(&cluster, &["apply"])?);
     Ok(cluster)
 }

@@ -1,4 +1,4 @@
-//! The node API with its verbs and roles, on the cluster of `cluster.rs`.
+//! The node API with its verbs and roles, on the shared cluster.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
-use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::cli;
+use e2e::metrics::scrape;
+use e2e::wait::{self, TIMEOUT};
 use libtest_mimic::Trial;
 use serde_json::Value;
 
-use crate::cluster::{Shared, TIMEOUT, on_cluster};
+use super::{Shared, on_cluster};
 
 /// Names and roles in the order of the cluster description.
 const MACHINES: [(&str, &str); 5] =
@@ -24,7 +25,7 @@ const WORKER_ADDRESS: &str = "10.77.0.14/24";
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Shared) -> Result<()>| {
-        Trial::test(format!("api::{name}"), move || on_cluster(test))
+        Trial::test(format!("cluster::node_api::{name}"), move || on_cluster(test))
     };
     vec![
         trial("all_machines_are_up_with_all_services", up),
@@ -261,28 +262,6 @@ fn metrics(shared: &Shared) -> Result<()> {
         }
         Ok(())
     })
-}
-
-pub fn scrape(cluster: &Cluster, machine: &str) -> Result<String> {
-    let files = cluster.files();
-    let file = |name: &str| files.join("node-api").join(name).to_string_lossy().into_owned();
-    let status: Value = serde_json::from_str(&cli::run(["lab", "status", cluster.lab(), "--json"])?)
-        .context("reading slipway lab status")?;
-    let forwards = status["forwards"].as_array().context("the lab forwards no ports")?;
-    let name = format!("node-api/{machine}");
-    let own = |forward: &&Value| forward["name"] == name.as_str();
-    let host = forwards.iter().find(own).and_then(|forward| forward["host"].as_str());
-    let port =
-        host.and_then(|host| host.rsplit(':').next()).context("the lab forwards no port to the node API")?;
-    let output = std::process::Command::new("curl")
-        .args(["--silent", "--show-error", "--fail", "--max-time", "60", "--cacert", &file("ca.crt")])
-        .args(["--cert", &file("admin.crt"), "--key", &file("admin.key")])
-        .args(["--connect-to", &format!("{machine}:7443:127.0.0.1:{port}")])
-        .arg(format!("https://{machine}:7443/metrics"))
-        .output()
-        .context("starting curl")?;
-    ensure!(output.status.success(), "curl: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).context("reading the metrics")
 }
 
 /// Each sample must belong to the preceding `# TYPE` line.

@@ -9,14 +9,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use e2e::api::Client;
+use e2e::cli;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
-use libtest_mimic::{Failed, Trial};
+use e2e::disks::{contains, data_disk};
+use e2e::echo::{self, get};
+use e2e::image_load::loaded_image;
+use e2e::nodes::rebooted;
+use e2e::wait::{self, TIMEOUT};
+use libtest_mimic::Trial;
 use serde_json::{Value, json};
 
-use crate::shared;
-
-pub const TIMEOUT: Duration = Duration::from_secs(240);
+use super::{Shared, on_cluster};
 
 const KILLED: [(&str, &str); 4] =
     [("lb1", "haproxy"), ("etcd1", "etcd"), ("w1", "kubelet"), ("w1", "containerd")];
@@ -24,39 +27,11 @@ const KILLED: [(&str, &str); 4] =
 /// In this time, a restarted kube-proxy has written its rules.
 const PROXY_START: Duration = Duration::from_secs(15);
 
-pub struct Shared {
-    pub cluster: Cluster,
-    /// The echo pod after its first start.
-    pod: Value,
-}
-
 const HOST: &str = include_str!("host.yaml");
-
-/// For requests from a pod on another machine.
-pub const SECOND_WORKER: &str = r#"
-[[machine]]
-name = "w2"
-role = "worker"
-address = "10.77.0.14"
-mac = "52:54:00:4d:00:14"
-"#;
-
-fn boot() -> Result<Shared> {
-    let cluster =
-        Cluster::boot(&(include_str!("../../profiles/examples/demo.toml").to_owned() + SECOND_WORKER))?;
-    cluster.apply(include_str!("echo.yaml"))?;
-    let pod = cluster.pod_ready("echo", TIMEOUT)?;
-    cluster.pod_ready("client", TIMEOUT)?;
-    Ok(Shared { cluster, pod })
-}
-
-pub fn on_cluster(test: fn(&Shared) -> Result<()>) -> Result<(), Failed> {
-    shared::run(module_path!(), boot, test)
-}
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Shared) -> Result<()>| {
-        Trial::test(format!("cluster::{name}"), move || on_cluster(test))
+        Trial::test(format!("cluster::pods::{name}"), move || on_cluster(test))
     };
     vec![
         trial("the_kubelet_registers_its_node_through_the_load_balancer", node_ready),
@@ -149,13 +124,6 @@ fn custom_dns(shared: &Shared) -> Result<()> {
     cluster.kubectl(&[&["scale", "deployment", "coredns", "--replicas=2"], &dns[..]].concat()).map(drop)
 }
 
-/// An HTTP request from the pod `client`.
-pub fn get(cluster: &Cluster, url: &str) -> Result<String> {
-    wait::until(&format!("{url} answers"), TIMEOUT, || {
-        cluster.kubectl(&["exec", "client", "--", "/http-echo", "get", url])
-    })
-}
-
 fn logs_exec_port_forward(shared: &Shared) -> Result<()> {
     let cluster = &shared.cluster;
     let output = cluster.kubectl(&["exec", "echo", "--", "/http-echo", "get", "http://127.0.0.1:8080/"])?;
@@ -245,64 +213,6 @@ fn node_problem(shared: &Shared) -> Result<()> {
     Ok(())
 }
 
-pub fn loaded_image(cluster: &Cluster) -> Result<()> {
-    let directory = tempfile::tempdir().context("creating a directory for the image")?;
-    // The image contains only kubectl, a static program. It has more names than a kubelet pulls at once.
-    let shell = r#"tar --create --file layer.tar --directory "$1" kubectl
-        digest=$(sha256sum layer.tar | cut -d ' ' -f 1)
-        echo '{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":["sha256:'$digest'"]}}' > config.json
-        tags=$(seq --separator , --format '"loaded:%g"' 12)
-        echo '[{"Config":"config.json","RepoTags":['$tags'],"Layers":["layer.tar"]}]' > manifest.json
-        tar --create --file image.tar layer.tar config.json manifest.json"#;
-    let tools = cli::root().join("out/tools");
-    let status = std::process::Command::new("sh")
-        .args(["-ec", shell, "sh"])
-        .arg(&tools)
-        .current_dir(directory.path())
-        .status()
-        .context("creating an image")?;
-    ensure!(status.success(), "creating an image: tar ended with {status}");
-    let image = directory.path().join("image.tar");
-    load_within_the_kubelets_limit(cluster, &image.to_string_lossy())?;
-    let workers = ["w1", "w2"];
-    for worker in workers {
-        let node = format!(r#"--overrides={{"spec":{{"nodeName":"{worker}"}}}}"#);
-        let run = ["run", worker, "--image=loaded:12", "--image-pull-policy=Never", "--restart=Never", &node];
-        cluster.kubectl(&[&run[..], &["--command", "--", "/kubectl", "version", "--client"]].concat())?;
-    }
-    for worker in workers {
-        wait::until(&format!("the pod on {worker} succeeds"), TIMEOUT, || {
-            let pod = cluster.get(&["pod", worker])?;
-            ensure!(pod["status"]["phase"] == "Succeeded", "its status is {}", pod["status"]);
-            Ok(())
-        })?;
-    }
-    cluster.kubectl(&["delete", "pod", "w1", "w2"]).map(drop)
-}
-
-/// A pod that pulls more images than the kubelet allows at once starts only by luck, so the outcome of one load proves little.
-fn load_within_the_kubelets_limit(cluster: &Cluster, image: &str) -> Result<()> {
-    let raw = |path: &str| cluster.kubectl(&["get", "--raw", path]);
-    let settings: Value = serde_json::from_str(&raw("/api/v1/nodes/w1/proxy/configz")?)?;
-    let burst = settings["kubeletconfig"]["registryBurst"].as_u64().context("the kubelet names no limit")?;
-    let sets = "/apis/apps/v1/namespaces/kube-system/daemonsets";
-    let before: Value = serde_json::from_str(&raw(sets)?)?;
-    let since = before["metadata"]["resourceVersion"].as_str().context("the list has no version")?;
-    cli::run(["lab", "load", "--lab", cluster.lab(), image])?;
-    let events = raw(&format!("{sets}?watch=true&timeoutSeconds=2&resourceVersion={since}"))?;
-    let events = events.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
-    let volumes =
-        |event: &Value| event["object"]["spec"]["template"]["spec"]["volumes"].as_array().map(Vec::len);
-    let pulls: Vec<usize> =
-        events.iter().filter(|event| event["type"] == "ADDED").filter_map(volumes).collect();
-    ensure!(pulls.iter().sum::<usize>() as u64 > burst, "the image has too few names: {pulls:?}");
-    ensure!(
-        pulls.iter().all(|count| *count as u64 <= burst),
-        "the kubelet allows {burst} pulls, not {pulls:?}"
-    );
-    Ok(())
-}
-
 fn secret_at_rest(shared: &Shared) -> Result<()> {
     // ConfigMaps are not encrypted, so the plain marker must be found.
     let (hidden, plain) = ("marker-f3a9-hidden", "marker-f3a9-plain");
@@ -316,27 +226,6 @@ fn secret_at_rest(shared: &Shared) -> Result<()> {
     })?;
     ensure!(!contains(&disk, hidden)?, "the disk of etcd contains the plain text of a Secret");
     Ok(())
-}
-
-pub fn data_disk(cluster: &Cluster, machine: &str) -> Result<std::path::PathBuf> {
-    let status: Value = serde_json::from_str(&cli::run(["lab", "status", cluster.lab(), "--json"])?)
-        .context("reading slipway lab status")?;
-    let directory = status["directory"].as_str().context("slipway lab status prints no directory")?;
-    Ok(std::path::Path::new(directory).join(machine).join("data.img"))
-}
-
-/// grep skips the holes of a sparse disk.
-pub fn contains(path: &std::path::Path, text: &str) -> Result<bool> {
-    let status = std::process::Command::new("grep")
-        .args(["--quiet", "--text", "--fixed-strings", "--", text])
-        .arg(path)
-        .status()
-        .context("starting grep")?;
-    match status.code() {
-        Some(0) => Ok(true),
-        Some(1) => Ok(false),
-        _ => bail!("searching {}: grep ended with {status}", path.display()),
-    }
 }
 
 fn slow_disk(shared: &Shared) -> Result<()> {
@@ -384,17 +273,6 @@ fn killed_services(shared: &Shared) -> Result<()> {
     get(cluster, "http://echo.default.svc.cluster.local/").map(drop)
 }
 
-/// Waits until a Node is Ready after a reboot. `before` is the Node in the previous boot.
-pub fn rebooted(cluster: &Cluster, before: &Value) -> Result<Value> {
-    let name = before["metadata"]["name"].as_str().context("a Node without a name")?;
-    wait::until("the node is Ready after the reboot", TIMEOUT, || {
-        let node = cluster.node_ready(name, Duration::from_secs(1))?;
-        let boot = |node: &Value| node["status"]["nodeInfo"]["bootID"].clone();
-        ensure!(boot(&node) != boot(before), "it has not rebooted yet");
-        Ok(node)
-    })
-}
-
 fn rebooted_worker(shared: &Shared) -> Result<()> {
     let cluster = &shared.cluster;
     let client = Client::admin(&cluster.files());
@@ -430,7 +308,7 @@ fn rebooted_worker(shared: &Shared) -> Result<()> {
     // The plugin that the pod has installed is still there.
     cluster.apply(&HOST.replace("FileOrCreate", "File"))?;
     host_pods_ready(cluster)?;
-    cluster.apply(include_str!("echo.yaml"))?;
+    cluster.apply(echo::PODS)?;
     cluster.pod_ready("echo", TIMEOUT)?;
     get(cluster, "http://echo.default.svc.cluster.local/").map(|_| ())
 }

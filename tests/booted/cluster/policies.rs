@@ -1,96 +1,21 @@
 //! NetworkPolicies of pods.
 
-use std::net::Ipv6Addr;
-use std::time::Duration;
-
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use e2e::cluster::Cluster;
-use e2e::wait;
+use e2e::policies::ingress;
+use e2e::wait::{self, TIMEOUT};
 use libtest_mimic::Trial;
-use machine_config::host::url_host;
-use serde_json::json;
 
-use crate::cluster::{Shared, TIMEOUT, on_cluster};
-
-/// Longer than a refused connection takes to be repeated.
-const SHORT: Duration = Duration::from_secs(30);
+use super::{Shared, on_cluster};
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Shared) -> Result<()>| {
-        Trial::test(format!("policies::{name}"), move || on_cluster(test))
+        Trial::test(format!("cluster::policies::{name}"), move || on_cluster(test))
     };
     vec![
         trial("a_policy_allows_only_the_pods_that_it_names", |shared| ingress(&shared.cluster)),
         trial("a_policy_applies_from_the_first_packet_of_a_pod_also_after_a_power_cut", first_packet),
     ]
-}
-
-pub fn ingress(cluster: &Cluster) -> Result<()> {
-    ingress_within(cluster, SHORT)
-}
-
-pub fn ingress_within(cluster: &Cluster, timeout: Duration) -> Result<()> {
-    let ask = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "get", "http://echo/"]);
-    // Other tests restart machines.
-    wait::until("the client reaches the Service", TIMEOUT, ask)?;
-    let service = cluster.get(&["service", "echo"])?;
-    let url = format!(
-        "http://{}/",
-        url_host(service["spec"]["clusterIP"].as_str().context("the Service has no address")?)
-    );
-    // A failed lookup must not count as a refusal.
-    let ask = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "get", &url]);
-    let latency = || cluster.kubectl(&["exec", "client", "--", "/http-echo", "time", &url]);
-    print!("without a policy: {}", latency()?);
-    let policy = json!({
-        "apiVersion": "networking.k8s.io/v1",
-        "kind": "NetworkPolicy",
-        "metadata": { "name": "echo" },
-        "spec": {
-            "podSelector": { "matchLabels": { "app": "echo" } },
-            "ingress": [{ "from": [{ "podSelector": { "matchLabels": { "friend": "yes" } } }] }],
-        },
-    });
-    cluster.apply(&policy.to_string())?;
-    wait::until("the policy refuses the client", timeout, || (0..2).try_for_each(|_| refused(ask())))?;
-    cluster.kubectl(&["label", "pod", "client", "friend=yes"])?;
-    wait::until("the policy allows the client", timeout, ask)?;
-    print!("with a policy: {}", latency()?);
-    cluster.kubectl(&["delete", "networkpolicy", "echo"])?;
-    cluster.kubectl(&["label", "pod", "client", "friend-"]).map(drop)
-}
-
-/// The error must be that of the request, and not of `kubectl exec`.
-fn refused(outcome: Result<String>) -> Result<()> {
-    match outcome {
-        Ok(answer) => bail!("the answer is {answer:?}"),
-        Err(error) if format!("{error:#}").contains("Get \"http://") => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
-/// Needs the image `storage:1`.
-pub fn sidecar(cluster: &Cluster) -> Result<()> {
-    cluster.apply(include_str!("sidecar.yaml"))?;
-    let guarded = cluster.pod_ready("guarded", TIMEOUT)?;
-    cluster.pod_ready("stranger", TIMEOUT)?;
-    let address = guarded["status"]["podIP"].as_str().context("the pod has no address")?;
-    let ask = |pod: &[&str], host: &str| {
-        cluster.kubectl(
-            &[&["exec"], pod, &["--", "/http-echo", "get", &format!("http://{host}:8080/")]].concat(),
-        )
-    };
-    wait::until("the friend reaches the named port", SHORT, || ask(&["friend"], address))?;
-
-    let addresses = cluster.kubectl(&["exec", "guarded", "--", "/usr/bin/cat", "/proc/net/if_inet6"])?;
-    let digits = addresses.split_whitespace().find(|word| word.starts_with("fe80"));
-    let digits = digits.with_context(|| format!("the pod has no link-local address: {addresses}"))?;
-    let link_local = format!("[{}%25eth0]", Ipv6Addr::from(u128::from_str_radix(digits, 16)?));
-    ask(&["guarded", "--container=sidecar"], &link_local)?;
-    for host in [address, &link_local] {
-        refused(ask(&["stranger"], host)).with_context(|| format!("the stranger asks {host}"))?;
-    }
-    cluster.kubectl(&["delete", "pod", "guarded", "friend", "stranger"]).map(drop)
 }
 
 fn first_packet(shared: &Shared) -> Result<()> {

@@ -1,23 +1,24 @@
-//! `slipway dashboard` on a real terminal, with the cluster of `cluster.rs`.
+//! `slipway dashboard` on a real terminal, with the shared cluster.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::terminal::Terminal;
-use e2e::wait;
+use e2e::wait::{self, TIMEOUT};
 use libtest_mimic::Trial;
 
-use crate::cluster::{Shared, TIMEOUT, on_cluster};
+use super::{Shared, on_cluster};
 
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The last machine, and the number of `→` keys that select it.
 const LAST: (&str, usize) = ("w2", 4);
 
 pub fn trials() -> Vec<Trial> {
-    vec![Trial::test("dashboard::the_dashboard_follows_a_cluster_and_restores_the_terminal", || {
-        on_cluster(test)
-    })]
+    vec![Trial::test(
+        "cluster::terminal_dashboard::the_dashboard_follows_a_cluster_and_restores_the_terminal",
+        || on_cluster(test),
+    )]
 }
 
 /// The lines in the box with this title.

@@ -1,4 +1,4 @@
-//! `slipway dashboard --web` in a browser, with the cluster of `cluster.rs` after its other tests.
+//! `slipway dashboard --web` in a browser, with the shared cluster after its other tests.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::browser::Browser;
-use e2e::wait;
+use e2e::wait::{self, TIMEOUT};
 use libtest_mimic::Trial;
 use serde_json::{Value, json};
 
-use crate::cluster::{Shared, TIMEOUT, on_cluster};
+use super::{Shared, on_cluster};
 
 const RED_WITHIN: Duration = Duration::from_secs(5);
 /// Earlier tests have stopped the workers.
@@ -20,7 +20,7 @@ const KILLED: &str = "etcd1";
 const NAME: &str = "<img src=x onerror=\"document.title='script'\">";
 
 pub fn trials() -> Vec<Trial> {
-    let name = "dashboard::the_dashboards_page_shows_a_killed_machine_and_answers_no_other_page";
+    let name = "cluster::web_dashboard::the_dashboards_page_shows_a_killed_machine_and_answers_no_other_page";
     vec![Trial::test(name, || on_cluster(test))]
 }
 

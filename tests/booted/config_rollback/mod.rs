@@ -5,18 +5,16 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
+use e2e::changes::{change, describe};
+use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::process::Process;
+use e2e::shared;
+use e2e::three_nodes::{self, MACHINES};
+use e2e::wait::{self, TIMEOUT};
 use libtest_mimic::Trial;
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::cluster::TIMEOUT;
-use crate::ha::Process;
-use crate::life::{change, describe};
-use crate::shared;
-use crate::three::{self, MACHINES};
-use crate::upgrade::text;
 
 const BAD_KUBELET: &str = "config.kubelet.cpuManagerPolicy = 'fast'";
 
@@ -35,7 +33,9 @@ struct Case {
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
-        Trial::test(format!("trials::{name}"), move || shared::run(module_path!(), three::boot, test))
+        Trial::test(format!("config_rollback::{name}"), move || {
+            shared::run(module_path!(), three_nodes::boot, test)
+        })
     };
     vec![
         trial("a_machine_rolls_back_without_the_command_and_after_a_power_cut", unattended),
@@ -50,7 +50,7 @@ pub fn trials() -> Vec<Trial> {
 }
 
 fn set(cluster: &Cluster, setting: &str) -> Result<()> {
-    describe(cluster, &format!("{setting}\n{}", three::description()))
+    describe(cluster, &format!("{setting}\n{}", three_nodes::description()))
 }
 
 fn status(cluster: &Cluster, machine: &str) -> Result<Value> {
@@ -80,12 +80,12 @@ fn bad_values(cluster: &Cluster, section: &str) -> Result<()> {
 }
 
 fn bad_value(cluster: &Cluster, Case { setting, error, file }: &Case) -> Result<()> {
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     fs::write(cluster.files().join("bad.yaml"), file)?;
     set(cluster, setting)?;
     let (before, started) = (marks(cluster)?, Instant::now());
     let output = cli::attempt(["cluster", "apply", &text(&cluster.files())])?;
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     let seconds = started.elapsed().as_secs();
     let affected = before.iter().zip(marks(cluster)?).filter(|(before, after)| *before != after).count();
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -99,7 +99,7 @@ fn bad_value(cluster: &Cluster, Case { setting, error, file }: &Case) -> Result<
 
 /// Kills `apply` as soon as a machine has the config on trial. Returns the machine, and its config before.
 fn abandon(cluster: &Cluster) -> Result<(&'static str, Value)> {
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     let serial = status(cluster, "s1")?["config_serial"].take();
     set(cluster, BAD_KUBELET)?;
     let _apply = Process(cli::command(["cluster", "apply", &text(&cluster.files())])?.spawn()?);
@@ -121,7 +121,7 @@ fn unattended(cluster: &Cluster) -> Result<()> {
             ensure!(status["alarms"].to_string().contains(reason), "{status}");
             Ok(())
         })?;
-        three::healthy(cluster)
+        three_nodes::healthy(cluster)
     };
     let (machine, serial) = abandon(cluster)?;
     rolled_back(machine, &serial, "kubelet fails again and again")?;
@@ -147,7 +147,7 @@ fn repaired(cluster: &Cluster) -> Result<()> {
     })?;
     set(cluster, "")?;
     change(cluster, &["apply"])?;
-    three::healthy(cluster)
+    three_nodes::healthy(cluster)
 }
 
 fn cpu_manager(cluster: &Cluster) -> Result<()> {
@@ -158,12 +158,15 @@ fn cpu_manager(cluster: &Cluster) -> Result<()> {
         let config = cluster.kubectl(&["get", "--raw", "/api/v1/nodes/s1/proxy/configz"])?;
         ensure!(config.contains(&format!(r#""cpuManagerPolicy":"{policy}""#)), "{config}");
     }
-    three::healthy(cluster)
+    three_nodes::healthy(cluster)
 }
 
 fn label(cluster: &Cluster) -> Result<()> {
     let role = "role = \"single\"";
-    describe(cluster, &three::description().replace(role, &format!("{role}\nlabels = {{ disk = 'ssd' }}")))?;
+    describe(
+        cluster,
+        &three_nodes::description().replace(role, &format!("{role}\nlabels = {{ disk = 'ssd' }}")),
+    )?;
     let started = Instant::now();
     let printed = change(cluster, &["apply"])?;
     println!("a label on three machines: {:.1} s", started.elapsed().as_secs_f64());

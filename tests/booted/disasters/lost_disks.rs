@@ -2,16 +2,15 @@
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
+use e2e::cli::text;
 use e2e::cluster::Cluster;
-use e2e::wait;
+use e2e::disks::wipe;
+use e2e::etcd::{create, exists};
+use e2e::outage::Gaps;
+use e2e::three_nodes::{self, MACHINES};
+use e2e::wait::{self, TIMEOUT};
+use e2e::{postgres, shared};
 use libtest_mimic::Trial;
-
-use crate::cluster::TIMEOUT;
-use crate::etcd::{create, exists, wipe};
-use crate::outage::Gaps;
-use crate::three::{self, MACHINES};
-use crate::upgrade::text;
-use crate::{postgres, shared};
 
 const FILLER: &str = "
 apiVersion: v1
@@ -32,7 +31,9 @@ spec:
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
-        Trial::test(format!("disasters::{name}"), move || shared::run(module_path!(), three::boot, test))
+        Trial::test(format!("disasters::lost_disks::{name}"), move || {
+            shared::run(module_path!(), three_nodes::boot, test)
+        })
     };
     vec![
         trial("a_machine_returns_under_its_name_with_a_blank_disk", blank_disk),
@@ -43,13 +44,13 @@ pub fn trials() -> Vec<Trial> {
 }
 
 fn blank_disk(cluster: &Cluster) -> Result<()> {
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     let boot_id = || anyhow::Ok(cluster.get(&["node", "s3"])?["status"]["nodeInfo"]["bootID"].take());
     let before = boot_id()?;
     wipe(cluster, "s3")?;
     create(cluster, "meanwhile")?;
     cluster.power("start", "s3")?;
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     wait::until("the new kubelet has its Node and serves requests", TIMEOUT, || {
         ensure!(boot_id()? != before, "the Node is of the old disk");
         cluster.kubectl(&["get", "--raw", "/api/v1/nodes/s3/proxy/healthz"])
@@ -59,7 +60,7 @@ fn blank_disk(cluster: &Cluster) -> Result<()> {
 }
 
 fn survivor(cluster: &Cluster) -> Result<()> {
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     let (client, lost) = (Client::admin(&cluster.files()), ["s1", "s3"]);
     let refusal =
         |args: &[&str]| client.text(args).err().context("it has succeeded").map(|it| it.to_string());
@@ -83,29 +84,29 @@ fn survivor(cluster: &Cluster) -> Result<()> {
     );
     create(cluster, "alone")?;
     lost.iter().try_for_each(|machine| cluster.power("start", machine))?;
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     // The member must not drop the others again.
     client.reply("s2", &["services", "restart", "etcd"])?;
-    three::healthy(cluster)
+    three_nodes::healthy(cluster)
 }
 
 fn all_new(cluster: &Cluster) -> Result<()> {
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     let (client, file) = (Client::admin(&cluster.files()), text(&cluster.files().join("all.db")));
     cluster.kubectl(&["create", "secret", "generic", "kept", "--from-literal=text=marker"])?;
     client.text(&["etcd", "snapshot", &file])?;
     MACHINES.iter().try_for_each(|machine| wipe(cluster, machine))?;
     MACHINES.iter().try_for_each(|machine| cluster.power("start", machine))?;
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     ensure!(cluster.get(&["secret", "kept"]).is_err(), "the new machines have old data");
     client.text(&["etcd", "restore", &file])?;
     // `marker` in base64.
     ensure!(cluster.get(&["secret", "kept"])?["data"]["text"] == "bWFya2Vy", "the Secret has changed");
-    three::healthy(cluster)
+    three_nodes::healthy(cluster)
 }
 
 fn full_disk(cluster: &Cluster) -> Result<()> {
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     postgres::load_image(cluster)?;
     let gaps = Gaps::during(cluster, || {
         cluster.apply(FILLER)?;
@@ -115,6 +116,6 @@ fn full_disk(cluster: &Cluster) -> Result<()> {
             Ok(())
         })
     })?;
-    three::healthy(cluster)?;
+    three_nodes::healthy(cluster)?;
     gaps.check("a pod filled the disk of etcd")
 }

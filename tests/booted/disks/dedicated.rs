@@ -8,13 +8,11 @@ use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::cluster::Cluster;
 use e2e::machine::Setup;
-use e2e::wait;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{changes, postgres, shared, site_tools};
 use libtest_mimic::Trial;
 use serde_json::json;
 use tempfile::TempDir;
-
-use crate::cluster::TIMEOUT;
-use crate::{life, postgres, shared, site_tools};
 
 /// With their GiB. The disks of User-mode Linux have no serial numbers.
 const DISKS: [(&str, u64); 4] = [("system", 8), ("etcd", 2), ("containerd", 6), ("local", 1)];
@@ -23,7 +21,7 @@ const VOLUMES: &str = "volumes = { etcd.size = '2 GiB', containerd.size = '6 GiB
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster, &Path) -> Result<()>| {
         let test = move |scene: &(Cluster, TempDir)| test(&scene.0, scene.1.path());
-        Trial::test(format!("more_disks::{name}"), move || shared::run(module_path!(), boot, test))
+        Trial::test(format!("disks::dedicated::{name}"), move || shared::run(module_path!(), boot, test))
     };
     vec![
         trial("a_local_volume_grows_up_to_its_disk", |cluster, _| grow(cluster)),
@@ -35,7 +33,7 @@ pub fn trials() -> Vec<Trial> {
 }
 
 pub fn on_qemu() -> Trial {
-    shared::alone("more_disks::nvme_and_sata_disks_report_their_health", || {
+    shared::alone("disks::dedicated::nvme_and_sata_disks_report_their_health", || {
         ["nvme", "ahci"].into_iter().try_for_each(health)
     })
 }
@@ -45,7 +43,7 @@ fn blank(path: &Path, gib: u64) -> Result<()> {
 }
 
 fn description() -> String {
-    include_str!("../../profiles/examples/single.toml").replace("metrics-server", "#") + VOLUMES
+    include_str!("../../../profiles/examples/single.toml").replace("metrics-server", "#") + VOLUMES
 }
 
 fn boot() -> Result<(Cluster, TempDir)> {
@@ -143,8 +141,8 @@ fn missing(cluster: &Cluster, disks: &Path) -> Result<()> {
 
 fn replace(cluster: &Cluster, disks: &Path) -> Result<()> {
     let apply = |from, to| {
-        life::describe(cluster, &description().replace(from, to))
-            .and_then(|()| life::change(cluster, &["apply"]))
+        changes::describe(cluster, &description().replace(from, to))
+            .and_then(|()| changes::change(cluster, &["apply"]))
     };
     ensure!(apply("6 GiB", "7 GiB").is_err_and(|error| error.to_string().contains("detach that disk first")));
     cluster.power("kill", "s1")?;

@@ -7,13 +7,12 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use e2e::api::Client;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::nodes::rebooted;
+use e2e::pod_image::Layer;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{cli, rolling_upgrade, shared};
 use libtest_mimic::Trial;
 use tempfile::TempDir;
-
-use crate::cluster::{TIMEOUT, rebooted};
-use crate::pod_image::Layer;
-use crate::{rolling_upgrade, shared};
 
 const ROLES: [&str; 2] = ["single", "worker"];
 const MORE: &str = "[[machine]]\nname = 'w1'\nrole = 'worker'\naddress = '10.77.0.11'
@@ -28,7 +27,9 @@ const FUNCTIONS: &str = r#"host() { chroot /host /usr/bin/env -i PATH=/usr/sbin:
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
         let test = move |scene: &(Cluster, TempDir)| test(&scene.0);
-        Trial::test(format!("storage_drivers::{name}"), move || shared::run(module_path!(), boot, test))
+        Trial::test(format!("disks::storage_drivers::{name}"), move || {
+            shared::run(module_path!(), boot, test)
+        })
     };
     vec![
         trial("the_extension_of_the_docs_runs_its_service", own_extension),
@@ -43,10 +44,10 @@ pub fn trials() -> Vec<Trial> {
 fn boot() -> Result<(Cluster, TempDir)> {
     let images = tempfile::tempdir()?;
     let description =
-        include_str!("../../profiles/examples/single.toml").replace(" = true", " = false") + MORE;
+        include_str!("../../../profiles/examples/single.toml").replace(" = true", " = false") + MORE;
     let options = ["--driver=uml", "--boot=disk", "--images", &images.path().to_string_lossy()];
     let cluster = Cluster::boot_made(&description, &options, |description, files| {
-        let blocks = include_str!("../../docs/extensions.md").split("```");
+        let blocks = include_str!("../../../docs/extensions.md").split("```");
         let example: String =
             blocks.filter_map(|block| block.strip_prefix("toml\n# greeting.toml")).collect();
         fs::write(Path::new(description).with_file_name("greeting.toml"), example)?;

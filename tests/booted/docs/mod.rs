@@ -5,10 +5,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use e2e::cli;
+use e2e::{cli, shared};
 use libtest_mimic::Trial;
-
-use crate::shared;
 
 /// Starts of blocks that do not run here. Commands of cargo are tests themselves.
 const NOT_RUN: [&str; 2] = ["# needs hardware", "cargo xtask "];
@@ -27,7 +25,7 @@ struct Session {
 
 const SESSIONS: [Session; 6] = [
     Session { name: "pools_grow", before: "slipway keys new", pages: &["docs/pools.md", "docs/clouds.md"] },
-    // `other_host.rs` runs the README.
+    // The suite `install` runs the README.
     Session { name: "slipway_works_in_an_empty_directory", before: "", pages: &["docs/install.md"] },
     Session {
         name: "a_cluster_is_operated",
@@ -73,7 +71,7 @@ pub fn trials() -> Vec<Trial> {
 fn covered() -> Result<()> {
     for entry in fs::read_dir(cli::root().join("docs")).context("listing the docs")? {
         let page = format!("docs/{}", entry.context("listing the docs")?.file_name().display());
-        // `workloads.rs` runs that page.
+        // The suite `addons` runs that page.
         if page.ends_with(".md") && page != "docs/workloads.md" {
             let has_test = SESSIONS.iter().any(|session| session.pages.contains(&page.as_str()));
             ensure!(

@@ -8,15 +8,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use e2e::checkout::{add_broken_service, copy_checkout};
+use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
+use e2e::console::{UP, restart};
+use e2e::descriptions::encrypted;
 use e2e::machine::Setup;
-use e2e::{cli, wait};
+use e2e::{shared, wait};
 use libtest_mimic::Trial;
 use serde_json::{Value, json};
-
-use crate::disk_layers::{UP, encrypted, restart};
-use crate::shared;
-use crate::upgrade::{add_broken_service, copy_checkout, text};
 
 /// The commit of each release, and its description of a cluster on one machine.
 const RELEASES: [(&str, &str); 2] =
@@ -46,10 +46,10 @@ const KNOWN_SETTING: &str = "\n[system]\nsysctls = { 'vm.max_map_count' = 104857
 
 pub fn trials() -> Vec<Trial> {
     let trial = |(commit, description)| {
-        let name = format!("earlier_release::a_machine_of_{commit}_upgrades_and_returns");
+        let name = format!("earlier_releases::a_machine_of_{commit}_upgrades_and_returns");
         shared::alone(&name, move || test(commit, description))
     };
-    let refusal = shared::alone("earlier_release::an_encrypted_machine_refuses_its_update", old_update);
+    let refusal = shared::alone("earlier_releases::an_encrypted_machine_refuses_its_update", old_update);
     RELEASES.map(trial).into_iter().chain([refusal]).collect()
 }
 

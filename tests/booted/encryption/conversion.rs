@@ -4,16 +4,18 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use e2e::api::Client;
+use e2e::cli::text;
 use e2e::cluster::Cluster;
+use e2e::commands::status;
+use e2e::descriptions::encrypted;
+use e2e::disks::blank;
+use e2e::pod_image::Layer;
 use e2e::tang::Tang;
-use e2e::wait;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{changes, postgres};
 use serde_json::json;
 
-use super::{blank, encrypted, reveals, secret_of, status};
-use crate::cluster::TIMEOUT;
-use crate::pod_image::Layer;
-use crate::upgrade::text;
-use crate::{life, postgres};
+use super::{reveals, secret_of};
 
 const PLANTED: &str = "planted-7f3a9c41";
 
@@ -36,8 +38,8 @@ pub fn test() -> Result<()> {
     let found = || anyhow::Ok([reveals(system, &key)?, reveals(system, PLANTED)?, reveals(local, PLANTED)?]);
     ensure!(found()? == [true; 3]);
 
-    life::describe(cluster, &encrypted(&plain, &tang.setting()?))?;
-    ensure!(life::change(cluster, &["apply"])?.contains("reboot it"));
+    changes::describe(cluster, &encrypted(&plain, &tang.setting()?))?;
+    ensure!(changes::change(cluster, &["apply"])?.contains("reboot it"));
     status(client, "the disks are plain until the next boot")?;
     let cut = || cluster.power("kill", "s1").and_then(|()| cluster.power("start", "s1"));
     for step in ["/state", "/var: ", "/var: ", "/var: ", "/var/volumes: "] {
@@ -65,9 +67,9 @@ pub fn test() -> Result<()> {
              nsenter --all --target 1 {options} --shared --key-file /run/key /dev/disk/by-partlabel/{label} old-{label}
              grep -qzF -e '{expected}' /proc/1/root/dev/mapper/old-{label}"))?;
     }
-    life::describe(cluster, &plain)?;
+    changes::describe(cluster, &plain)?;
     ensure!(
-        life::change(cluster, &["apply"]).is_err_and(|error| error.to_string().contains("cannot decrypt"))
+        changes::change(cluster, &["apply"]).is_err_and(|error| error.to_string().contains("cannot decrypt"))
     );
     Ok(())
 }

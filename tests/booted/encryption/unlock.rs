@@ -9,20 +9,27 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use e2e::api::Client;
+use e2e::cli::text;
 use e2e::cluster::Cluster;
+use e2e::commands::{apply, run, status};
+use e2e::console::{UP, causes, restart};
+use e2e::descriptions::{self, encrypted};
+use e2e::disks::blank;
 use e2e::machine::Setup;
+use e2e::nodes::rebooted;
 use e2e::tang::Tang;
+use e2e::wait::TIMEOUT;
+use e2e::{pools, site_tools, versions};
 use image_format::disk::{self, MARKER_AT, STATE};
 
-use super::{UP, apply, blank, causes, encrypted, restart, reveals, run, secret_of, status};
-use crate::cluster::{TIMEOUT, rebooted};
-use crate::pools;
-use crate::upgrade::text;
-use crate::{bad_upgrade, links, site_tools};
+use super::{reveals, secret_of};
 
 pub fn operator() -> Result<()> {
     let mut setup = Setup::described("e2e-unlock", |demo| {
-        encrypted(&links::described(demo, "bond = 'active-backup'\nvlan = 10", "addressing = 'dhcp'"), "")
+        encrypted(
+            &descriptions::described(demo, "bond = 'active-backup'\nvlan = 10", "addressing = 'dhcp'"),
+            "",
+        )
     })?;
     setup.build_disk_image(&[])?;
     let (disk, client) = (&setup.disk_with_image("disk")?, &setup.client());
@@ -47,7 +54,7 @@ pub fn operator() -> Result<()> {
     refuses(&["unlock", "--node=lb1"], "confirm with --yes")?;
     ensure!(run(&setup, &["unlock", "--yes"])?.contains("lb1: unlocked"));
     ensure!(run(&setup, &["unlock"])?.contains("lb1: not locked"));
-    run(&setup, &["upgrade", &text(&bad_upgrade::good(&setup)?)])?;
+    run(&setup, &["upgrade", &text(&versions::good(&setup)?)])?;
     run(&setup, &["rollback", "--force"])?;
     ensure!(run(&setup, &["read", "/etc/machine-id"])? == id);
 

@@ -3,25 +3,24 @@
 //! The tests have their own cluster, share it and run in order.
 
 use std::fs;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::etcd::members_ready;
+use e2e::failover::{TIMEOUT, VIRTUAL_ADDRESSES, machine_up, owner_among};
+use e2e::outage::{self, Gaps};
+use e2e::process::Process;
+use e2e::{changes, cli, shared, wait};
 use libtest_mimic::{Failed, Trial};
 
-use crate::etcd::members_ready;
-use crate::outage::{self, Gaps};
-use crate::{life, rollouts, shared};
+use super::rollouts;
 
-const TIMEOUT: Duration = Duration::from_secs(300);
 const NODES: [&str; 5] = ["cp1", "cp2", "cp3", "w1", "w2"];
 const BALANCERS: [&str; 2] = ["lb1", "lb2"];
-/// Its end, which the examples have in common.
-const VIRTUAL_ADDRESSES: [&str; 2] = [".0.100/32", "::100/128"];
 
 /// Two load balancers may have the VIP until one hears the other's advertisement. These are sent every
 /// 0.8 s; the rest is for a slow host.
@@ -44,7 +43,7 @@ spec:
 
 fn on_cluster(test: fn(&Cluster) -> Result<()>) -> Result<(), Failed> {
     let boot = || {
-        let description = include_str!("../../profiles/examples/ha.toml");
+        let description = include_str!("../../../profiles/examples/ha.toml");
         Cluster::boot_with(description, &["--driver", &cli::driver(), "--timeout", "900"])
     };
     shared::run(module_path!(), boot, test)
@@ -52,7 +51,7 @@ fn on_cluster(test: fn(&Cluster) -> Result<()>) -> Result<(), Failed> {
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
-        Trial::test(format!("ha::{name}"), move || on_cluster(test))
+        Trial::test(format!("failover::dedicated_roles::{name}"), move || on_cluster(test))
     };
     vec![
         trial("nodes_are_ready_through_the_virtual_address", nodes_ready),
@@ -85,24 +84,6 @@ fn nodes_ready(cluster: &Cluster) -> Result<()> {
 
 fn owner(cluster: &Cluster) -> Result<&'static str> {
     owner_among(cluster, &BALANCERS)
-}
-
-/// The machine with the VIP. Fails while there are several, or none.
-pub fn owner_among<'a>(cluster: &Cluster, machines: &[&'a str]) -> Result<&'a str> {
-    wait::until("one machine has the VIP", TIMEOUT, || {
-        let mut owners = Vec::new();
-        for machine in machines {
-            // One of them may be off.
-            let reply = Client::admin(&cluster.files()).reply(machine, &["network"]);
-            if reply.is_ok_and(|reply| VIRTUAL_ADDRESSES.iter().any(|it| reply.to_string().contains(it))) {
-                owners.push(*machine);
-            }
-        }
-        match owners.as_slice() {
-            [owner] => Ok(*owner),
-            owners => anyhow::bail!("it is on {owners:?}"),
-        }
-    })
 }
 
 fn haproxy_restarts(cluster: &Cluster) -> Result<()> {
@@ -287,9 +268,9 @@ fn changed_machines(cluster: &Cluster) -> Result<()> {
     let without_address =
         BALANCERS.into_iter().find(|other| *other != with_address).context("one is left")?;
     let leave_and_join = |machine: &str| {
-        let removed = Gaps::during(cluster, || life::remove(cluster, &plan, machine))?;
+        let removed = Gaps::during(cluster, || changes::remove(cluster, &plan, machine))?;
         let added = Gaps::during(cluster, || {
-            life::add(cluster, &plan, machine)?;
+            changes::add(cluster, &plan, machine)?;
             machine_up(cluster, machine)
         })?;
         removed.check(&format!("{machine} was removed"))?;
@@ -354,22 +335,4 @@ fn lost_worker(cluster: &Cluster) -> Result<()> {
     cluster.power("start", &lost)?;
     machine_up(cluster, &lost)?;
     cluster.node_ready(&lost, TIMEOUT).map(drop)
-}
-
-pub fn machine_up(cluster: &Cluster, machine: &str) -> Result<()> {
-    wait::until(&format!("{machine} is up"), TIMEOUT, || {
-        let status = Client::admin(&cluster.files()).reply(machine, &["status"])?;
-        ensure!(status["stage"] == "up", "{status}");
-        Ok(())
-    })
-}
-
-/// A process that ends with the test.
-pub struct Process(pub Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }

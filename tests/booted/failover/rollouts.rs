@@ -4,13 +4,12 @@ use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
+use e2e::changes::{change, describe};
 use e2e::cli;
 use e2e::cluster::Cluster;
+use e2e::failover::machine_up;
+use e2e::outage::Gaps;
 use serde_json::Value;
-
-use crate::ha::machine_up;
-use crate::life::{change, describe};
-use crate::outage::Gaps;
 
 /// How often etcd has started on the members that are left.
 fn starts(cluster: &Cluster) -> Result<Vec<Value>> {

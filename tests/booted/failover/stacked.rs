@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
-use e2e::cli;
 use e2e::cluster::Cluster;
+use e2e::etcd::members_ready;
+use e2e::outage::Gaps;
+use e2e::{cli, shared};
 use libtest_mimic::Trial;
-
-use crate::etcd::members_ready;
-use crate::outage::Gaps;
-use crate::shared;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -48,11 +46,14 @@ spec:
 "#;
 
 pub fn trial() -> Trial {
-    shared::alone("stacked::a_stacked_cluster_survives_a_lost_machine_and_spreads_pods_over_zones", test)
+    shared::alone(
+        "failover::stacked::a_stacked_cluster_survives_a_lost_machine_and_spreads_pods_over_zones",
+        test,
+    )
 }
 
 fn test() -> Result<()> {
-    let description = format!("{}{WORKERS}", include_str!("../../profiles/examples/stacked.toml"));
+    let description = format!("{}{WORKERS}", include_str!("../../../profiles/examples/stacked.toml"));
     let cluster = Cluster::boot_with(&description, &["--driver", &cli::driver(), "--timeout", "900"])?;
     for node in ["cp1", "cp2", "cp3", "w1", "w2", "w3"] {
         cluster.node_ready(node, TIMEOUT)?;

@@ -9,21 +9,20 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use e2e::cli::{self, text};
 use e2e::machine::{Machine, Setup};
-use e2e::{cli, wait};
+use e2e::nodes::link_with;
+use e2e::upgrade::{self, Keys};
+use e2e::wait::{self, TIMEOUT};
+use e2e::{commands, lab_files, shared};
 use libtest_mimic::Trial;
 use serde_json::{Value, json};
-
-use crate::cluster::TIMEOUT;
-use crate::links::link_with;
-use crate::upgrade::{self, Keys, text};
-use crate::{network_boot, shared};
 
 const LAB: &str = "e2e-hardware";
 const NMI_PANICS: &str = "[system]\nsysctls = { 'kernel.unknown_nmi_panic' = 1 }\n";
 const PANIC: &str = "Kernel panic - not syncing: NMI";
 
-pub fn trials() -> Vec<Trial> {
+pub fn on_qemu() -> Vec<Trial> {
     vec![
         shared::alone("firmware::the_sbom_lists_the_microcode", sbom),
         shared::alone(
@@ -65,7 +64,7 @@ fn server() -> Result<()> {
 }
 
 fn uses_the_cpu(setup: &Setup) -> Result<()> {
-    let messages = upgrade::slipway(setup, &["dmesg"])?.1;
+    let messages = commands::slipway(setup, &["dmesg"])?.1;
     let line = messages.lines().find(|line| line.contains("verity: sha256 using"));
     ensure!(line.is_some_and(|line| !line.contains("generic")), "dm-verity says {line:?}");
     Ok(())
@@ -170,7 +169,7 @@ fn with_header(setup: &Setup, update: &Path, from: &str, to: &str) -> Result<Pat
 
 /// The directory of OVMF 2020.11.
 fn old_ovmf() -> Result<String> {
-    let root = text(&cli::root().join("tests/booted/old-firmware"));
+    let root = text(&cli::root().join("tests/booted/firmware/old-firmware"));
     let (out, build) =
         (tempfile::tempdir()?, ["--json", "--root", &root, "build", "--component", "ovmf-2020"]);
     let built = cli::run([&build[..], &["--out", &text(out.path())]].concat())?;
@@ -182,7 +181,7 @@ fn old_ovmf() -> Result<String> {
 /// Waits until a command prints `expected` about the machine.
 fn shows(setup: &Setup, command: &[&str], expected: &str) -> Result<()> {
     wait::until(&format!("slipway {} prints {expected:?}", command.join(" ")), TIMEOUT, || {
-        let (_, printed) = upgrade::slipway(setup, command)?;
+        let (_, printed) = commands::slipway(setup, command)?;
         ensure!(printed.contains(expected), "it prints {printed}");
         Ok(())
     })
@@ -190,7 +189,7 @@ fn shows(setup: &Setup, command: &[&str], expected: &str) -> Result<()> {
 
 /// As the NMI button of a server does.
 fn send_nmi() -> Result<()> {
-    let running = fs::read(network_boot::lab_directory(LAB)?.join("running.json"))?;
+    let running = fs::read(lab_files::lab_directory(LAB)?.join("running.json"))?;
     let running: Value = serde_json::from_slice(&running)?;
     let run = Path::new(running["run"].as_str().context("the lab has no directory for sockets")?);
     let monitor = UnixStream::connect(run.join("lb1/run/qmp")).context("connecting to QEMU")?;

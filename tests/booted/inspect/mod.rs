@@ -8,15 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
+use e2e::changes::{change, describe};
+use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
+use e2e::nodes::rebooted;
 use e2e::terminal::Terminal;
-use e2e::{cli, wait};
+use e2e::{echo, shared, wait};
 use libtest_mimic::Trial;
-
-use crate::cluster::rebooted;
-use crate::life::{change, describe};
-use crate::shared;
-use crate::upgrade::text;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// Each secret has `PLANTED` in it, which is `UExBTlRF…` in base64.
@@ -63,7 +61,7 @@ spec:
 "#;
 
 fn description() -> String {
-    let demo = include_str!("../../profiles/examples/demo.toml").replace("metrics-server = true", "");
+    let demo = include_str!("../../../profiles/examples/demo.toml").replace("metrics-server = true", "");
     demo.replace("name = \"lb1\"", "name = \"lb1\"\nbond = 'active-backup'") + MORE
 }
 
@@ -83,7 +81,7 @@ pub fn trials() -> Vec<Trial> {
 
 fn boot() -> Result<Cluster> {
     let cluster = Cluster::boot(&description())?;
-    cluster.apply(include_str!("echo.yaml"))?;
+    cluster.apply(echo::PODS)?;
     ["echo", "client"].into_iter().try_for_each(|pod| cluster.pod_ready(pod, TIMEOUT).map(drop))?;
     Ok(cluster)
 }

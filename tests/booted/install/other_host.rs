@@ -10,12 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
-use e2e::cli;
+use e2e::checkout::copy_checkout;
+use e2e::{cli, shared};
 use libtest_mimic::Trial;
 use serde_json::Value;
-
-use crate::shared;
-use crate::upgrade::copy_checkout;
 
 const ROLES: [&str; 4] = ["lb", "etcd", "control-plane", "worker"];
 
@@ -86,10 +84,13 @@ is_refused_when_altered "$(ls unpacked/go/proxy/github.com/containernetworking/p
 pub fn trials() -> Vec<Trial> {
     vec![
         shared::alone(
-            "other_host::the_readme_works_for_a_user_of_ubuntu_with_only_the_snapshot_archive",
+            "install::other_host::the_readme_works_for_a_user_of_ubuntu_with_only_the_snapshot_archive",
             readme,
         ),
-        shared::alone("other_host::one_file_brings_the_sources_of_a_release_to_a_site_without_network", site),
+        shared::alone(
+            "install::other_host::one_file_brings_the_sources_of_a_release_to_a_site_without_network",
+            site,
+        ),
     ]
 }
 

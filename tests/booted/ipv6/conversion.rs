@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::echo::get;
+use e2e::outage::{Proxy, longest_gap};
+use e2e::process::Process;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{changes, cli, descriptions};
 use machine_config::families::Family;
 
 use super::{GAP_MAX, answers, echo, expose, forward, pod_on_member, pods};
-use crate::cluster::{TIMEOUT, get};
-use crate::ha::Process;
-use crate::outage::{Proxy, longest_gap};
-use crate::{life, sites};
 
 const WRITTEN: &str = "/api/v1/namespaces/default/configmaps/written";
 const MORE: &str = r#"
@@ -28,7 +28,7 @@ addresses = ["10.77.0.240/32"]
 "#;
 
 pub fn run() -> Result<()> {
-    let dual = sites::example("dual-stack")? + MORE;
+    let dual = descriptions::example("dual-stack")? + MORE;
     let mut ipv4 = dual.clone();
     for ipv6 in dual.split('"').filter(|text| text.starts_with("fd00")) {
         ipv4 = ipv4.replace(&format!(", \"{ipv6}\""), "");
@@ -39,8 +39,8 @@ pub fn run() -> Result<()> {
     cluster.kubectl(&["label", "nodes", "--all", "by=hand"])?;
     cluster.kubectl(&["create", "configmap", "written"])?;
 
-    life::describe(cluster, &dual.replace("[network]", "[network]\nmore-services = ['10.97.0.0/16']"))?;
-    let refusal = life::change(cluster, &["apply"]).err().context("apply has not asked")?.to_string();
+    changes::describe(cluster, &dual.replace("[network]", "[network]\nmore-services = ['10.97.0.0/16']"))?;
+    let refusal = changes::change(cluster, &["apply"]).err().context("apply has not asked")?.to_string();
     ensure!(refusal.contains("no way back") && refusal.contains("nothing was changed"), "{refusal}");
     let first = under_load(cluster, "until the first Node", || interrupt(cluster))?;
     // The worst moment for an interruption is too short to hit. The kubelet then creates a bare Node.
@@ -51,7 +51,7 @@ pub fn run() -> Result<()> {
         cluster.kubectl(&["wait", "nodes", "--selector=slipway-pool", "--for=condition=Ready"])
     })?;
     let second = under_load(cluster, "the Nodes", || {
-        life::change(cluster, &["apply"]).map(|printed| print!("{printed}"))
+        changes::change(cluster, &["apply"]).map(|printed| print!("{printed}"))
     })?;
     check(cluster)?;
     ensure!(first.max(second) < GAP_MAX, "clients have waited too long");

@@ -11,15 +11,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::echo::{self, get};
+use e2e::failover::{machine_up, owner_among};
+use e2e::image_load::loaded_image;
+use e2e::outage::longest_gap;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{cli, firewall, metallb, metrics, policies, shared};
 use libtest_mimic::Trial;
 use machine_config::families::Family;
 use machine_config::host::url_host;
-
-use crate::cluster::{TIMEOUT, get, loaded_image};
-use crate::ha::{machine_up, owner_among};
-use crate::outage::longest_gap;
-use crate::{addons_services, api, firewall, policies, shared};
 
 const DUAL: &str = include_str!("cluster.toml");
 /// Far above the usual gaps, and below the time for which a neighbour's old address is remembered.
@@ -57,8 +57,7 @@ fn boot(stack: &str) -> Result<Cluster> {
 
 /// Its Service has an IPv6 address first.
 fn echo() -> String {
-    include_str!("../echo.yaml")
-        .replace("  selector:", "  ipFamilies: [IPv6]\n  ipFamilyPolicy: PreferDualStack\n  selector:")
+    echo::PODS.replace("  selector:", "  ipFamilies: [IPv6]\n  ipFamilyPolicy: PreferDualStack\n  selector:")
 }
 
 /// Needs the pods of [`echo`].
@@ -97,7 +96,7 @@ fn probes(cluster: &Cluster) -> Result<()> {
         "--output",
         &directory.path().join("pod.pcap").to_string_lossy(),
     ])?;
-    let metrics = api::scrape(cluster, "w1")?;
+    let metrics = metrics::scrape(cluster, "w1")?;
     ensure!(metrics.contains("slipway_clock_synchronised 1"), "the time server has not answered over IPv6");
     Ok(())
 }
@@ -173,6 +172,6 @@ fn expose(cluster: &Cluster, family: Family) -> Result<()> {
 fn metallb(cluster: &Cluster) -> Result<()> {
     expose(cluster, Family::V6)?;
     let web = forward(cluster, "[fd00:77::240]:80")?;
-    wait::until("the address answers", TIMEOUT, || addons_services::get(web))?;
-    lose(cluster, &addons_services::announcer(cluster, web)?, web)
+    wait::until("the address answers", TIMEOUT, || metallb::get(web))?;
+    lose(cluster, &metallb::announcer(cluster, web)?, web)
 }

@@ -8,13 +8,12 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use e2e::api::Client;
 use e2e::cluster::Cluster;
-use e2e::{cli, machine, wait};
+use e2e::pod_image::Layer;
+use e2e::shared::alone;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{cli, machine};
 use libtest_mimic::Trial;
 use serde_json::json;
-
-use crate::cluster::TIMEOUT;
-use crate::pod_image::Layer;
-use crate::shared::alone;
 
 const EMULATED: Duration = Duration::from_secs(900);
 
@@ -27,7 +26,7 @@ pub fn on_qemu() -> Vec<Trial> {
 }
 
 fn single_with(more: &str) -> String {
-    include_str!("../../profiles/examples/single.toml").replace(" = true", " = false") + more
+    include_str!("../../../profiles/examples/single.toml").replace(" = true", " = false") + more
 }
 
 fn build(description: &str, files: &str, options: &[&str]) -> Result<()> {

@@ -5,12 +5,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
+use e2e::cli::text;
+use e2e::commands::slipway;
 use e2e::machine::{Machine, Setup};
+use e2e::shared;
+use e2e::versions::{IN_SLOT, faulty, good, is_replaced};
 use libtest_mimic::Trial;
-
-use crate::bad_upgrade::{IN_SLOT, faulty, good, is_replaced};
-use crate::shared;
-use crate::upgrade::{slipway, text};
 
 const LOADED: &str = "kexec starts version";
 /// UEFI prints this at each boot.
@@ -18,7 +18,7 @@ const FIRMWARE: &str = "BdsDxe: starting";
 /// With the lab's 256 MiB, a load balancer has no room for the next kernel.
 const MEMORY: &str = "--memory=lb1=512";
 
-pub fn trials() -> Vec<Trial> {
+pub fn on_qemu() -> Vec<Trial> {
     vec![
         shared::alone(
             "kexec::a_machine_with_secure_boot_reboots_and_upgrades_without_its_firmware",

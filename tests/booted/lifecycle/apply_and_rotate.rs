@@ -2,31 +2,32 @@
 //!
 //! The tests share a cluster of their own and run in order.
 
-use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use e2e::api::Client;
+use e2e::changes::{add, change, describe};
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::descriptions::SECOND_WORKER;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{cli, disks, echo, shared};
 use libtest_mimic::{Failed, Trial};
 use serde_json::Value;
 
-use crate::cluster::{self, SECOND_WORKER, TIMEOUT};
-use crate::{own_objects, shared};
+use super::own_objects;
 
-const DEMO: &str = include_str!("../../profiles/examples/demo.toml");
+const DEMO: &str = include_str!("../../../profiles/examples/demo.toml");
 
 /// The cluster agent looks for old CAs every ten minutes.
 const SESSION: Duration = Duration::from_secs(660);
 
 pub fn trials() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Cluster) -> Result<()>| {
-        Trial::test(format!("life::{name}"), move || on_cluster(test))
+        Trial::test(format!("lifecycle::apply_and_rotate::{name}"), move || on_cluster(test))
     };
     vec![
         trial(
@@ -44,37 +45,6 @@ pub fn trials() -> Vec<Trial> {
 fn on_cluster(test: fn(&Cluster) -> Result<()>) -> Result<(), Failed> {
     let boot = || own_objects::boot(&format!("{DEMO}{SECOND_WORKER}"));
     shared::run(module_path!(), boot, test)
-}
-
-/// `slipway cluster VERB… DIR`.
-pub fn change(cluster: &Cluster, verb: &[&str]) -> Result<String> {
-    let files = cluster.files();
-    cli::run([&["cluster"], verb, &[&*files.to_string_lossy()]].concat())
-}
-
-/// Changes the cluster's description.
-pub fn describe(cluster: &Cluster, plan: &str) -> Result<()> {
-    fs::write(cluster.files().join("cluster.toml"), plan).context("editing cluster.toml")
-}
-
-/// Removes one of the machines in `plan`.
-pub fn remove(cluster: &Cluster, plan: &str, machine: &str) -> Result<()> {
-    let name = format!("name = \"{machine}\"");
-    let others: Vec<&str> = plan.split("\n[[machine]]").filter(|part| !part.contains(&name)).collect();
-    describe(cluster, &others.join("\n[[machine]]"))?;
-    let applied = change(cluster, &["apply"])?;
-    ensure!(applied.contains(&format!("{machine}: removed and shut down")), "{applied}");
-    Ok(())
-}
-
-/// Adds the only machine of `plan` that the cluster does not have, and switches it on.
-pub fn add(cluster: &Cluster, plan: &str, machine: &str) -> Result<()> {
-    describe(cluster, plan)?;
-    let applied = change(cluster, &["apply"])?;
-    ensure!(applied.contains(&format!("{machine}: new")), "{applied}");
-    let config = cluster.files().join("machines").join(machine).with_extension("slipway");
-    let machine = format!("{}/{machine}", cluster.lab());
-    cli::run(["lab", "machine", "start", &machine, "--config", &config.to_string_lossy()]).map(drop)
 }
 
 /// A kubectl that watches ConfigMaps over one connection.
@@ -132,12 +102,12 @@ fn changed_workers(cluster: &Cluster) -> Result<()> {
     let config =
         fs::read_to_string(cluster.files().join("machines/w2.slipway")).context("reading a config")?;
     let signature = config.lines().nth(2).context("the config has no signature")?;
-    let disk = cluster::data_disk(cluster, "w2")?;
-    ensure!(cluster::contains(&disk, signature)?, "w2 has not stored its config");
+    let disk = disks::data_disk(cluster, "w2")?;
+    ensure!(disks::contains(&disk, signature)?, "w2 has not stored its config");
     let applied = change(cluster, &["apply", "--reset"])?;
     ensure!(applied.contains("w2: removed; removes its data and shuts down"), "{applied}");
     cluster.wait_until_off("w2", TIMEOUT)?;
-    ensure!(!cluster::contains(&disk, signature)?, "w2 has kept its config");
+    ensure!(!disks::contains(&disk, signature)?, "w2 has kept its config");
     wait::until("the Node of w2 is deleted and w1 has its labels", TIMEOUT, || {
         let nodes = cluster.get(&["nodes"])?;
         let nodes = nodes["items"].as_array().context("no list of nodes")?;
@@ -189,9 +159,9 @@ fn rotated_encryption(cluster: &Cluster) -> Result<()> {
     let secret = cluster.get(&["secret", "kept"])?;
     // `marker` in base64.
     ensure!(secret["data"]["text"] == "bWFya2Vy", "{secret}");
-    let disk = cluster::data_disk(cluster, "etcd1")?;
+    let disk = disks::data_disk(cluster, "etcd1")?;
     wait::until("Secrets on etcd's disk have the second key", TIMEOUT, || {
-        ensure!(cluster::contains(&disk, "k8s:enc:secretbox:v1:key2:")?, "the key is not in use");
+        ensure!(disks::contains(&disk, "k8s:enc:secretbox:v1:key2:")?, "the key is not in use");
         Ok(())
     })?;
     watch.check_connection(cluster, "after-rotation")
@@ -233,7 +203,7 @@ fn rotated_service_accounts(cluster: &Cluster) -> Result<()> {
 }
 
 fn rotated_cas(cluster: &Cluster) -> Result<()> {
-    cluster.apply(include_str!("echo.yaml"))?;
+    cluster.apply(echo::PODS)?;
     for pod in ["echo", "client"] {
         cluster.pod_ready(pod, TIMEOUT)?;
     }

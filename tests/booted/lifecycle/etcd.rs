@@ -2,22 +2,21 @@
 //!
 //! The tests share the cluster and run in order.
 
-use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use e2e::api::Client;
+use e2e::changes::{self, change};
 use e2e::cluster::Cluster;
+use e2e::disks::wipe;
+use e2e::etcd::{create, exists, members_ready};
+use e2e::outage::Gaps;
 use e2e::snapshot_store::SnapshotStore;
-use e2e::{cli, wait};
+use e2e::wait::{self, TIMEOUT};
+use e2e::{cli, shared};
 use libtest_mimic::{Failed, Trial};
 use serde_json::Value;
-
-use crate::cluster::TIMEOUT;
-use crate::life::{self, change};
-use crate::outage::Gaps;
-use crate::shared;
 
 const MEMBERS: [&str; 3] = ["etcd1", "etcd2", "etcd3"];
 /// `PORT` is that of the store.
@@ -72,64 +71,22 @@ fn on_cluster(test: fn(&EtcdCluster) -> Result<()>) -> Result<(), Failed> {
 
 pub fn trials() -> Vec<Trial> {
     vec![
-        Trial::test("etcd::a_wiped_etcd_member_rejoins_with_the_data_of_the_others", || {
+        Trial::test("lifecycle::etcd::a_wiped_etcd_member_rejoins_with_the_data_of_the_others", || {
             on_cluster(|shared| wiped_member(&shared.cluster))
         }),
-        Trial::test("etcd::a_full_etcd_is_repaired_with_the_steps_of_slipway_status", || {
+        Trial::test("lifecycle::etcd::a_full_etcd_is_repaired_with_the_steps_of_slipway_status", || {
             on_cluster(|shared| full(&shared.cluster))
         }),
-        Trial::test("etcd::etcd_members_leave_and_join_while_a_client_reads_and_writes", || {
+        Trial::test("lifecycle::etcd::etcd_members_leave_and_join_while_a_client_reads_and_writes", || {
             on_cluster(|shared| changed_members(&shared.cluster))
         }),
-        Trial::test("etcd::the_leaders_snapshots_are_copied_to_the_store", || on_cluster(copied_snapshot)),
-        Trial::test("etcd::a_snapshot_restores_an_etcd_cluster_without_a_quorum", || {
+        Trial::test("lifecycle::etcd::the_leaders_snapshots_are_copied_to_the_store", || {
+            on_cluster(copied_snapshot)
+        }),
+        Trial::test("lifecycle::etcd::a_snapshot_restores_an_etcd_cluster_without_a_quorum", || {
             on_cluster(|shared| restored_snapshot(&shared.cluster))
         }),
     ]
-}
-
-/// Cuts the machine's power and replaces its disk by a blank one.
-pub fn wipe(cluster: &Cluster, name: &str) -> Result<()> {
-    cluster.power("kill", name)?;
-    // The machine writes to its disk until its process has ended.
-    cluster.wait_until_off(name, TIMEOUT)?;
-    let status: Value = serde_json::from_str(&cli::run(["lab", "status", cluster.lab(), "--json"])?)
-        .context("reading slipway lab status")?;
-    let directory = status["directory"].as_str().context("slipway lab status prints no directory")?;
-    let disk = Path::new(directory).join(name).join("data.img");
-    let wiping = || format!("wiping {}", disk.display());
-    let length = disk.metadata().with_context(wiping)?.len();
-    File::create(&disk).and_then(|file| file.set_len(length)).with_context(wiping)
-}
-
-/// Waits until the cluster has a leader and only these members, and all have a vote.
-pub fn members_ready(client: &Client, members: &[&str]) -> Result<()> {
-    wait::until(&format!("the etcd members {members:?} are ready"), TIMEOUT, || {
-        for member in members {
-            let etcd = client.reply(member, &["etcd", "status"])?["member"].clone();
-            let listed = etcd["members"].as_array().into_iter().flatten().filter_map(Value::as_str);
-            let listed: BTreeSet<&str> = listed.collect();
-            ensure!(etcd["has_leader"] == true && etcd["is_learner"] == false, "{member}: {etcd}");
-            ensure!(listed.iter().eq(members), "{member} lists {listed:?}");
-        }
-        Ok(())
-    })
-}
-
-pub fn create(cluster: &Cluster, name: &str) -> Result<()> {
-    wait::until(&format!("ConfigMap {name} is created"), TIMEOUT, || {
-        // A request that has timed out may have succeeded.
-        if exists(cluster, name)? {
-            Ok(())
-        } else {
-            cluster.kubectl(&["create", "configmap", name]).map(drop)
-        }
-    })
-}
-
-pub fn exists(cluster: &Cluster, name: &str) -> Result<bool> {
-    let found = cluster.kubectl(&["get", "configmap", name, "--ignore-not-found", "--output", "name"])?;
-    Ok(!found.trim().is_empty())
 }
 
 fn wiped_member(cluster: &Cluster) -> Result<()> {
@@ -204,7 +161,7 @@ fn fill(cluster: &Cluster) -> Result<Vec<String>> {
 /// Makes the member the leader, and removes its machine.
 fn remove(cluster: &Cluster, client: &Client, plan: &str, member: &str) -> Result<()> {
     client.text(&["etcd", "move-leader", "--node", member])?;
-    life::remove(cluster, plan, member)?;
+    changes::remove(cluster, plan, member)?;
     members_ready(client, &MEMBERS.into_iter().filter(|other| *other != member).collect::<Vec<_>>())
 }
 
@@ -216,7 +173,7 @@ fn changed_members(cluster: &Cluster) -> Result<()> {
         remove(cluster, &client, &plan, "etcd3")?;
         // The new machine has a blank disk.
         wipe(cluster, "etcd3")?;
-        life::add(cluster, &plan, "etcd3")?;
+        changes::add(cluster, &plan, "etcd3")?;
         members_ready(&client, &MEMBERS)?;
 
         remove(cluster, &client, &plan, "etcd1")?;
@@ -227,7 +184,7 @@ fn changed_members(cluster: &Cluster) -> Result<()> {
         cluster.power("start", "etcd1")?;
         cluster.wait_for_line("etcd1", &[ready], boots, TIMEOUT)?;
         members_ready(&client, &["etcd2", "etcd3"])?;
-        life::describe(cluster, &plan)?;
+        changes::describe(cluster, &plan)?;
         change(cluster, &["apply"])?;
         members_ready(&client, &MEMBERS)
     })?;

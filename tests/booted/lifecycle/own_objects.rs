@@ -1,17 +1,13 @@
 //! Kubernetes objects of the operator: `manifests` in the cluster's description.
 
 use std::fs;
-use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
+use e2e::changes::change;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
-
-use crate::cluster::TIMEOUT;
-use crate::life::change;
-
-pub const FILE: &str = "own.yaml";
+use e2e::manifests::{FILE, boot_with};
+use e2e::wait::{self, TIMEOUT};
 
 /// A custom resource comes before its definition.
 const OBJECTS: &str = "
@@ -45,14 +41,6 @@ spec: {ports: [{port: 0}]}
 /// Boots a cluster with `OBJECTS` in its `manifests`.
 pub fn boot(description: &str) -> Result<Cluster> {
     boot_with(description, OBJECTS)
-}
-
-pub fn boot_with(description: &str, objects: &str) -> Result<Cluster> {
-    let description = format!("manifests = [\"{FILE}\"]\n{description}");
-    Cluster::boot_made(&description, &["--driver", &cli::driver()], |description, files| {
-        fs::write(Path::new(description).with_file_name(FILE), objects).context("writing a manifest")?;
-        cli::run(["cluster", "new", description, "--output", files]).map(drop)
-    })
 }
 
 pub fn follow_their_file(cluster: &Cluster) -> Result<()> {

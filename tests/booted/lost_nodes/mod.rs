@@ -9,11 +9,10 @@ use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::application::Application;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::nodes::rebooted;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{changes, cli, shared};
 use libtest_mimic::Trial;
-
-use crate::cluster::{TIMEOUT, rebooted};
-use crate::{life, shared};
 
 /// Longer than Kubernetes waits for a node.
 const LONG: Duration = Duration::from_secs(70);
@@ -36,31 +35,6 @@ struct Scene {
     application: Application,
 }
 
-pub fn trials() -> Vec<Trial> {
-    let trial = |name: &str, test: fn(&Scene) -> Result<()>| {
-        Trial::test(format!("lost_nodes::{name}"), move || shared::run(module_path!(), boot, test))
-    };
-    vec![
-        trial("no_request_fails_while_a_worker_reboots_with_or_without_a_drain", reboots),
-        trial("pods_leave_a_lost_worker_and_a_stateful_one_follows_on_request", lost_worker),
-        trial("a_worker_serves_again_after_its_cable_was_out", cable),
-        trial("no_pod_leaves_its_service_while_the_api_is_away", api_away),
-        trial("one_key_leaves_lost_workers_to_kubernetes", slow_links),
-    ]
-}
-
-fn description() -> String {
-    let single = include_str!("../../profiles/examples/single.toml").replace("metrics-server = true", "");
-    let worker = |n| format!("[[machine]]\nname = 'w{n}'\nrole = 'worker'\naddress = '10.77.0.1{n}'\n");
-    format!("{single}{}{}", worker(1), worker(2))
-}
-
-fn boot() -> Result<Scene> {
-    let cluster = Cluster::boot_with(&description(), &["--driver", &cli::driver(), "--timeout", "600"])?;
-    let application = Application::start(|words| cli::command(words), cluster.lab(), 3)?;
-    Ok(Scene { cluster, application })
-}
-
 impl Scene {
     /// Waits until the Node is not Ready, and returns the reason.
     fn verdict(&self, node: &str) -> Result<String> {
@@ -79,6 +53,31 @@ impl Scene {
             Ok(())
         })
     }
+}
+
+pub fn trials() -> Vec<Trial> {
+    let trial = |name: &str, test: fn(&Scene) -> Result<()>| {
+        Trial::test(format!("lost_nodes::{name}"), move || shared::run(module_path!(), boot, test))
+    };
+    vec![
+        trial("no_request_fails_while_a_worker_reboots_with_or_without_a_drain", reboots),
+        trial("pods_leave_a_lost_worker_and_a_stateful_one_follows_on_request", lost_worker),
+        trial("a_worker_serves_again_after_its_cable_was_out", cable),
+        trial("no_pod_leaves_its_service_while_the_api_is_away", api_away),
+        trial("one_key_leaves_lost_workers_to_kubernetes", slow_links),
+    ]
+}
+
+fn description() -> String {
+    let single = include_str!("../../../profiles/examples/single.toml").replace("metrics-server = true", "");
+    let worker = |n| format!("[[machine]]\nname = 'w{n}'\nrole = 'worker'\naddress = '10.77.0.1{n}'\n");
+    format!("{single}{}{}", worker(1), worker(2))
+}
+
+fn boot() -> Result<Scene> {
+    let cluster = Cluster::boot_with(&description(), &["--driver", &cli::driver(), "--timeout", "600"])?;
+    let application = Application::start(|words| cli::command(words), cluster.lab(), 3)?;
+    Ok(Scene { cluster, application })
 }
 
 fn reboots(Scene { cluster, application }: &Scene) -> Result<()> {
@@ -150,8 +149,11 @@ fn api_away(scene: &Scene) -> Result<()> {
 }
 
 fn slow_links(scene @ Scene { cluster, .. }: &Scene) -> Result<()> {
-    life::describe(cluster, &description().replace("[kubernetes]", "[kubernetes]\nfast-failover = false"))?;
-    life::change(cluster, &["apply"])?;
+    changes::describe(
+        cluster,
+        &description().replace("[kubernetes]", "[kubernetes]\nfast-failover = false"),
+    )?;
+    changes::change(cluster, &["apply"])?;
     scene.application.settle()?;
     cluster.power("kill", "w2")?;
     let verdict = scene.verdict("w2")?;

@@ -6,17 +6,35 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use e2e::cli::text;
+use e2e::commands::{apply, run, status};
+use e2e::console::{UP, causes, restart};
+use e2e::descriptions::{self, encrypted};
+use e2e::disks::{blank, resize};
 use e2e::machine::{Machine, Setup};
+use e2e::shared::alone;
+use e2e::{lab_files, versions};
+use libtest_mimic::Trial;
 use serde_json::{Value, json};
-
-use super::{UP, apply, blank, causes, encrypted, resize, restart, run, status};
-use crate::upgrade::text;
-use crate::{bad_upgrade, links, network_boot};
 
 /// The disks of User-mode Linux have no serial numbers.
 const BY_SIZE: &str = "disk.size = '3 GiB'\nmirror.size = '4 GiB'";
 const REBUILDING: &str = "rebuilding the mirror";
 const WHOLE: &str = "the mirror is whole";
+
+pub fn trials() -> Vec<Trial> {
+    vec![
+        alone("mirror::a_stale_disk_never_wins", stale),
+        alone("mirror::an_encrypted_one_gets_a_new_disk_and_is_reset", replaced),
+    ]
+}
+
+pub fn on_qemu() -> Vec<Trial> {
+    vec![
+        alone("mirror::uefi_runs_on_and_boots_without_the_first_disk", || failure("uefi")),
+        alone("mirror::bios_runs_on_and_boots_without_the_first_disk", || failure("bios")),
+    ]
+}
 
 /// The third one is no disk of the machine, and takes the place of one that is away.
 fn prepare(lab: &str, describe: impl Fn(&str) -> String) -> Result<(Setup, [PathBuf; 3])> {
@@ -52,9 +70,9 @@ fn cut_rebuilds(machine: &Machine<'_>) -> Result<()> {
     restart(machine, WHOLE, || Ok(()))
 }
 
-pub fn stale() -> Result<()> {
+fn stale() -> Result<()> {
     let (setup, [first, second, shelf]) =
-        &prepare("e2e-stale", |demo| links::described(demo, "", "# disks"))?;
+        &prepare("e2e-stale", |demo| descriptions::described(demo, "", "# disks"))?;
     let (machine, client) = (&setup.boot_by_uml(&[first, second], &["--boot=disk"])?, &setup.client());
     machine.wait_for_line(&[UP], 0)?;
     ensure!(apply(setup, "# disks", BY_SIZE)?.contains("reboot it"));
@@ -65,7 +83,7 @@ pub fn stale() -> Result<()> {
     restart(machine, UP, || swap(first, shelf).and_then(|()| swap(first, second)))?;
     status(client, "the mirror has one disk: no other disk has")?;
     ensure!(state(setup)? == old);
-    run(setup, &["upgrade", &text(&bad_upgrade::good(setup)?)])?;
+    run(setup, &["upgrade", &text(&versions::good(setup)?)])?;
     write(setup)?;
     let new = state(setup)?;
     restart(machine, WHOLE, || swap(first, second).and_then(|()| swap(first, shelf)))?;
@@ -94,14 +112,14 @@ pub fn stale() -> Result<()> {
     client.text(&["disk", "wipe", "lb1", "ubdb", "--yes"]).map(drop)
 }
 
-pub fn replaced() -> Result<()> {
+fn replaced() -> Result<()> {
     let (setup, [first, second, _]) =
-        &prepare("e2e-replaced", |demo| encrypted(&links::described(demo, "", BY_SIZE), ""))?;
+        &prepare("e2e-replaced", |demo| encrypted(&descriptions::described(demo, "", BY_SIZE), ""))?;
     let (machine, client) = (&setup.boot_by_uml(&[first, second], &["--boot=disk"])?, &setup.client());
     let unlock = || status(client, "locked: ").and_then(|()| run(setup, &["unlock", "--yes"]));
     machine.wait_for_line(&[WHOLE], 0)?;
     state(setup)?;
-    run(setup, &["upgrade", &text(&bad_upgrade::good(setup)?)])?;
+    run(setup, &["upgrade", &text(&versions::good(setup)?)])?;
     write(setup)?;
     let before = state(setup)?;
     restart(machine, "locked: ", || blank(first, 5).and_then(|()| swap(first, second)))?;
@@ -121,10 +139,11 @@ pub fn replaced() -> Result<()> {
     status(client, "/dev/ubdb is smaller than /dev/ubda")
 }
 
-pub fn failure(firmware: &str) -> Result<()> {
+fn failure(firmware: &str) -> Result<()> {
     let lab = &format!("e2e-mirror-{firmware}");
-    let (setup, [first, second, _]) =
-        &prepare(lab, |demo| links::described(demo, "", "disk.serial = 'disk0'\nmirror.serial = 'disk1'"))?;
+    let (setup, [first, second, _]) = &prepare(lab, |demo| {
+        descriptions::described(demo, "", "disk.serial = 'disk0'\nmirror.serial = 'disk1'")
+    })?;
     let machine = &setup
         .boot_by_firmware(&[first, second], &["--boot=disk", "--firmware", firmware, "--memory=lb1=512"])?;
     machine.wait_for_line(&[WHOLE], 0)?;
@@ -146,7 +165,7 @@ pub fn failure(firmware: &str) -> Result<()> {
 
 /// Each request fails afterwards.
 fn destroy_first_disk(lab: &str) -> Result<()> {
-    let monitor = UnixStream::connect(network_boot::sockets(lab)?.join("qmp"))?;
+    let monitor = UnixStream::connect(lab_files::sockets(lab)?.join("qmp"))?;
     let mut answers = BufReader::new(&monitor)
         .lines()
         .skip(1)

@@ -6,17 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use e2e::api::Client;
+use anyhow::{Result, ensure};
+use e2e::cli::{self, text};
+use e2e::descriptions::described;
 use e2e::machine::Setup;
-use e2e::{cli, wait};
+use e2e::nodes::link_with;
+use e2e::process::Process;
+use e2e::shared;
+use e2e::wait::{self, TIMEOUT};
 use libtest_mimic::Trial;
-use serde_json::Value;
-
-use crate::cluster::TIMEOUT;
-use crate::ha::Process;
-use crate::shared;
-use crate::upgrade::text;
 
 const LAB: &str = "e2e-links";
 /// Short, so that a lost packet does not hide when the link works again.
@@ -24,32 +22,19 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(50);
 
 pub fn trials() -> Vec<Trial> {
     let trial = |(name, mode)| {
-        shared::alone(&format!("links::{name}_has_dhcp_in_a_vlan_and_survives_each_cable"), move || {
-            bond(mode)
-        })
+        shared::alone(
+            &format!("networks::links::{name}_has_dhcp_in_a_vlan_and_survives_each_cable"),
+            move || bond(mode),
+        )
     };
     let bonds = [("an_active_backup_bond", "active-backup"), ("an_lacp_bond", "802.3ad")].map(trial);
     bonds
         .into_iter()
-        .chain([shared::alone("links::a_bond_goes_and_comes_and_a_power_cut_ends_a_trial", changed)])
+        .chain([shared::alone(
+            "networks::links::a_bond_goes_and_comes_and_a_power_cut_ends_a_trial",
+            changed,
+        )])
         .collect()
-}
-
-/// The demo cluster with more lines in `[network]`, and in the entry of its load balancer.
-pub fn described(demo: &str, network: &str, machine: &str) -> String {
-    demo.replacen("[network]", &format!("[network]\n{network}"), 1).replacen(
-        "name = \"lb1\"",
-        &format!("name = \"lb1\"\n{machine}"),
-        1,
-    )
-}
-
-/// The interface with an address, as `slipway network` shows it.
-pub fn link_with(client: &Client, machine: &str, address: &str) -> Result<Value> {
-    let network = wait::until("the machine answers", TIMEOUT, || client.reply(machine, &["network"]))?;
-    let mut links = network["links"].as_array().into_iter().flatten();
-    let found = links.find(|link| link["addresses"].to_string().contains(address));
-    found.cloned().with_context(|| format!("no interface has {address}: {network}"))
 }
 
 fn bond(mode: &str) -> Result<()> {

@@ -1,29 +1,28 @@
 //! Boots the sites of `profiles/examples`, and changes their networks.
 
-use std::fs;
-
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::descriptions::example;
+use e2e::echo::{self, get};
+use e2e::etcd::members_ready;
+use e2e::failover::owner_among;
+use e2e::nodes::link_with;
+use e2e::outage::Gaps;
+use e2e::wait::{self, TIMEOUT};
+use e2e::{changes, cli, shared};
 use libtest_mimic::Trial;
-
-use crate::cluster::{TIMEOUT, get};
-use crate::etcd::members_ready;
-use crate::ha::owner_among;
-use crate::links::link_with;
-use crate::outage::Gaps;
-use crate::{life, shared};
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 
 pub fn trials() -> Vec<Trial> {
     let office = |name: &str, test: fn(&Cluster) -> Result<()>| {
-        Trial::test(format!("sites::office::{name}"), move || {
+        Trial::test(format!("networks::sites::office::{name}"), move || {
             shared::run(module_path!(), || with_pods("office"), test)
         })
     };
-    let alone = |name: &str, test: fn() -> Result<()>| shared::alone(&format!("sites::{name}"), test);
+    let alone =
+        |name: &str, test: fn() -> Result<()>| shared::alone(&format!("networks::sites::{name}"), test);
     vec![
         office("pods_etcd_storage_and_the_node_api_use_their_vlans", separate_networks),
         office("a_change_that_cuts_a_machine_off_undoes_itself", |cluster| {
@@ -43,11 +42,6 @@ pub fn trials() -> Vec<Trial> {
     ]
 }
 
-pub fn example(name: &str) -> Result<String> {
-    fs::read_to_string(cli::root().join(format!("profiles/examples/{name}.toml")))
-        .context("reading an example")
-}
-
 fn boot(description: &str) -> Result<Cluster> {
     Cluster::boot_with(description, &["--driver", &cli::driver(), "--timeout", "900"])
 }
@@ -55,7 +49,7 @@ fn boot(description: &str) -> Result<Cluster> {
 /// Boots an example, and waits until a pod on s2 reaches one on s1.
 fn with_pods(name: &str) -> Result<Cluster> {
     let cluster = boot(&example(name)?)?;
-    let pods = include_str!("echo.yaml").replace("nodeName: w", "nodeName: s");
+    let pods = echo::PODS.replace("nodeName: w", "nodeName: s");
     wait::until("the pods exist", TIMEOUT, || cluster.apply(&pods))?;
     get(&cluster, "http://echo/")?;
     Ok(cluster)
@@ -102,8 +96,8 @@ fn separate_networks(cluster: &Cluster) -> Result<()> {
 
 /// Moves a network to a VLAN that the switch does not have.
 fn undone(cluster: &Cluster, vlan: &str, reason: &str) -> Result<()> {
-    life::describe(cluster, &example("office")?.replace(vlan, "vlan = 99"))?;
-    let printed = life::change(cluster, &["apply"]).err().context("the change was kept")?.to_string();
+    changes::describe(cluster, &example("office")?.replace(vlan, "vlan = 99"))?;
+    let printed = changes::change(cluster, &["apply"]).err().context("the change was kept")?.to_string();
     ensure!(
         printed.contains(reason) && printed.matches("has returned to the old ones").count() == 1,
         "{printed}"
@@ -122,15 +116,15 @@ fn changed(cluster: &Cluster) -> Result<()> {
         .replace("802.3ad", "active-backup")
         .replace("9000", "8000")
         .replace("10.31.", "10.32.");
-    life::describe(cluster, &description)?;
-    let printed = life::change(cluster, &["apply"])?;
+    changes::describe(cluster, &description)?;
+    let printed = changes::change(cluster, &["apply"])?;
     ensure!(printed.matches("uses config").count() == SERVERS.len(), "{printed}");
     let client = Client::admin(&cluster.files());
     let routes = client.reply("s1", &["network"])?["routes"].to_string();
     ensure!(routes.contains("10.32.0.0/24") && !routes.contains("10.31.0.0/24"), "{routes}");
     ensure!(link_with(&client, "s1", ".0/32")?["mtu"] == 7950, "flannel has its old MTU");
-    life::describe(cluster, &description.replace("8000", "8500"))?;
-    life::change(cluster, &["apply"])?;
+    changes::describe(cluster, &description.replace("8000", "8500"))?;
+    changes::change(cluster, &["apply"])?;
     ensure!(link_with(&client, "s1", ".0/32")?["mtu"] == 8450, "flannel has not raised its MTU");
     owner_among(cluster, &SERVERS)?;
     get(cluster, "http://echo/").map(drop)

@@ -52,8 +52,6 @@ pub struct FixedMirror {
     pub fixed: BTreeMap<String, String>,
 }
 
-type Files = BTreeMap<String, Vec<u8>>;
-
 impl FixedMirror {
     /// Fixes each package with a name that begins with one of `prefixes`. The store must have these packages.
     pub fn start(prefixes: &[&str]) -> Result<Self> {
@@ -92,6 +90,8 @@ impl FixedMirror {
         Ok(Self { url: serve(files)?, key, fixed })
     }
 }
+
+type Files = BTreeMap<String, Vec<u8>>;
 
 fn blob(digest: &str) -> Result<Vec<u8>> {
     let path = |name| std::env::var_os(name).map(PathBuf::from);

@@ -1,17 +1,20 @@
 //! An operator without a checkout learns of vulnerabilities, and gets their fixes onto a cluster.
 
+mod feeds;
+mod fixed_mirror;
+
 use std::fs;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use e2e::cli;
+use e2e::checkout::{add_broken_service, copy_checkout};
+use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
+use e2e::shared;
 use jiff::{SignedDuration, Timestamp};
 use libtest_mimic::Trial;
 
-use crate::fixed_mirror::{FIX, FixedMirror};
-use crate::upgrade::{add_broken_service, copy_checkout, text};
-use crate::{feeds, shared};
+use self::fixed_mirror::{FIX, FixedMirror};
 
 const WORKER: &str = "[[machine]]\nname = 'w1'\nrole = 'worker'\naddress = '10.77.0.11'\n";
 const UPDATES: &str = "out/upgrade/single/single.update out/upgrade/worker/worker.update";
@@ -22,6 +25,28 @@ struct Scene {
     /// Outside the checkout.
     home: tempfile::TempDir,
     mirror: FixedMirror,
+}
+
+impl Scene {
+    /// Runs a command on the cluster, and returns all that it has printed.
+    fn expect(&self, status: i32, words: &str, more: &[&str]) -> Result<String> {
+        let mut command = cli::command(words.split(' ').chain(more.iter().copied()))?;
+        command.arg("--cluster").arg(self.cluster.files()).current_dir(self.home.path());
+        // Real patch releases would make the test compile them.
+        command.envs([("SLIPWAY_DEBIAN_MIRROR", self.mirror.url.as_str()), ("GOPROXY", "off")]);
+        let (started, output) = (Instant::now(), command.output()?);
+        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+        println!("$ slipway {words} {more:?}: {} s\n{printed}", started.elapsed().as_secs());
+        ensure!(output.status.code() == Some(status), "slipway {words} ended with {}", output.status);
+        Ok(printed)
+    }
+
+    /// As an upgrader, in a window from `start` to `end` seconds from now.
+    fn night(&self, status: i32, updates: &str, [start, end]: [i64; 2]) -> Result<String> {
+        let at = |seconds| Timestamp::now() + SignedDuration::from_secs(seconds);
+        let window = format!("{}-{} UTC", at(start).strftime("%a %T"), at(end).strftime("%T"));
+        self.expect(status, &format!("upgrade {updates} --all --identity cron --window"), &[&window])
+    }
 }
 
 pub fn trials() -> Vec<Trial> {
@@ -48,33 +73,11 @@ fn boot() -> Result<Scene> {
     let fixed = |package: &str| mirror.fixed[package].clone();
     let fixes = [("CVE-2099-1", "linux", fixed("linux-image-")), ("CVE-2099-2", "openssl", fixed("libssl3"))];
     feeds::write(&home.path().join("feeds"), &fixes)?;
-    let single = include_str!("../../profiles/examples/single.toml").replace("metrics-server = true", "");
+    let single = include_str!("../../../profiles/examples/single.toml").replace("metrics-server = true", "");
     let options = ["--driver", "uml", "--boot", "disk", "--images", &images, "--timeout", "600"];
     let scene = Scene { cluster: Cluster::boot_with(&format!("{single}{WORKER}"), &options)?, home, mirror };
     scene.expect(0, "cluster client cron --role upgrader", &[])?;
     Ok(scene)
-}
-
-impl Scene {
-    /// Runs a command on the cluster, and returns all that it has printed.
-    fn expect(&self, status: i32, words: &str, more: &[&str]) -> Result<String> {
-        let mut command = cli::command(words.split(' ').chain(more.iter().copied()))?;
-        command.arg("--cluster").arg(self.cluster.files()).current_dir(self.home.path());
-        // Real patch releases would make the test compile them.
-        command.envs([("SLIPWAY_DEBIAN_MIRROR", self.mirror.url.as_str()), ("GOPROXY", "off")]);
-        let (started, output) = (Instant::now(), command.output()?);
-        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
-        println!("$ slipway {words} {more:?}: {} s\n{printed}", started.elapsed().as_secs());
-        ensure!(output.status.code() == Some(status), "slipway {words} ended with {}", output.status);
-        Ok(printed)
-    }
-
-    /// As an upgrader, in a window from `start` to `end` seconds from now.
-    fn night(&self, status: i32, updates: &str, [start, end]: [i64; 2]) -> Result<String> {
-        let at = |seconds| Timestamp::now() + SignedDuration::from_secs(seconds);
-        let window = format!("{}-{} UTC", at(start).strftime("%a %T"), at(end).strftime("%T"));
-        self.expect(status, &format!("upgrade {updates} --all --identity cron --window"), &[&window])
-    }
 }
 
 fn has(printed: &str, words: &[&str]) -> Result<()> {

@@ -1,6 +1,5 @@
 //! Workers from one config. The first tests share a cluster, and run in order.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -8,16 +7,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::application::Application;
+use e2e::checkout::another_version;
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::nodes::rebooted;
+use e2e::pools::{list, members, resize};
+use e2e::wait::{self, TIMEOUT};
+use e2e::{changes, cli, rolling_upgrade, shared};
 use libtest_mimic::Trial;
-use serde_json::Value;
 
-use crate::cluster::{TIMEOUT, rebooted};
-use crate::rolling_upgrade::another_version;
-use crate::{life, rolling_upgrade, shared};
-
-const EXAMPLE: &str = include_str!("../../profiles/examples/pool.toml");
+const EXAMPLE: &str = include_str!("../../../profiles/examples/pool.toml");
 /// Longer than `remove-after` and a round of removals.
 const LONG: Duration = Duration::from_secs(130);
 const VOLUME: &str = "
@@ -61,28 +59,6 @@ fn boot() -> Result<Cluster> {
     Cluster::boot(&description())
 }
 
-pub fn resize(cluster: &Cluster, words: &[&str]) -> Result<()> {
-    cli::run([&["lab", "pool", &format!("{}/web", cluster.lab())], words].concat()).map(drop)
-}
-
-fn list(cluster: &Cluster) -> Result<Value> {
-    Ok(serde_json::from_str(&Client::admin(&cluster.files()).text(&["pool", "list", "--json"])?)?)
-}
-
-/// Waits until the roster and the Nodes have this many members. Returns their names by address, as the lab numbers them.
-pub fn members<const N: usize>(cluster: &Cluster) -> Result<[String; N]> {
-    wait::until(&format!("the pool has {N} members"), TIMEOUT, || {
-        let list = list(cluster)?;
-        let entries = list["members"].as_array().into_iter().flatten();
-        let names: BTreeMap<_, _> = entries
-            .filter_map(|it| Some((it["address"].as_str(), it["name"].as_str()?.to_owned())))
-            .collect();
-        let nodes = cluster.kubectl(&["get", "nodes", "--selector=slipway-pool=web", "--output=name"])?;
-        ensure!(nodes.lines().count() == N, "{nodes}");
-        Vec::from_iter(names.into_values()).try_into().ok().with_context(|| list.to_string())
-    })
-}
-
 fn waiting(cluster: &Cluster, reason: &str, address: &str) -> Result<String> {
     wait::until(&format!("a machine waits: {reason}"), TIMEOUT, || {
         let list = list(cluster)?;
@@ -119,8 +95,8 @@ fn change(cluster: &Cluster) -> Result<()> {
     let changed = description()
         .replace("\"front\" }", "'back' }\ntaints = ['spot:PreferNoSchedule']")
         .replace("gateway =", "mtu = 1400\ngateway =");
-    life::describe(cluster, &changed)?;
-    let printed = life::change(cluster, &["apply"])?;
+    changes::describe(cluster, &changed)?;
+    let printed = changes::change(cluster, &["apply"])?;
     ensure!(names.iter().all(|name| printed.contains(&format!("{name}: uses config 2"))), "{printed}");
     let before = cluster.node_ready(&names[0], TIMEOUT)?;
     ensure!(before["metadata"]["labels"]["tier"] == "back" && before["spec"]["taints"][0]["key"] == "spot");
@@ -155,8 +131,8 @@ fn vanish(cluster: &Cluster) -> Result<()> {
 }
 
 fn edit(cluster: &Cluster, change: impl FnOnce(&str) -> String) -> Result<()> {
-    life::describe(cluster, &change(&fs::read_to_string(cluster.files().join("cluster.toml"))?))?;
-    life::change(cluster, &["apply"]).map(drop)
+    changes::describe(cluster, &change(&fs::read_to_string(cluster.files().join("cluster.toml"))?))?;
+    changes::change(cluster, &["apply"]).map(drop)
 }
 
 /// The thief's machine has a copy of the config from before both changes.
@@ -176,7 +152,7 @@ fn stolen(cluster: &Cluster) -> Result<()> {
     members::<1>(cluster)?;
     client.text(&["pool", "approve", &name])?;
     cluster.node_ready(&name, TIMEOUT)?;
-    life::change(cluster, &["rotate", "bootstrap"])?;
+    changes::change(cluster, &["rotate", "bootstrap"])?;
     boot_copy("3")?;
     wait::until("the old token is refused", TIMEOUT, || {
         ensure!(cluster.console("web-3")?.contains("refuses the pool's token"));
@@ -211,11 +187,11 @@ fn upgrade() -> Result<()> {
     println!("{}", cli::run(rolling_upgrade::upgrade(cluster, &updates))?);
     let after = rebooted(cluster, &before)?;
     ensure!(after["status"]["nodeInfo"]["osImage"] != before["status"]["nodeInfo"]["osImage"]);
-    life::change(cluster, &["rotate", "ca"])?;
+    changes::change(cluster, &["rotate", "ca"])?;
     // No pod of this test reads the CA.
     let secrets = cluster.files().join("secrets.toml");
     fs::write(&secrets, fs::read_to_string(&secrets)?.replace("pods-need-old-cas-until", "#"))?;
-    life::change(cluster, &["rotate", "ca"])?;
+    changes::change(cluster, &["rotate", "ca"])?;
     client.reply(&name, &["reboot"])?;
     rebooted(cluster, &after).map(drop)
 }

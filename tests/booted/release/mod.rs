@@ -5,14 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use e2e::cli;
+use e2e::cli::{self, text};
 use e2e::machine::Setup;
+use e2e::upgrade::{self, Keys};
+use e2e::{commands, network_boot, shared, single_node};
 use libtest_mimic::Trial;
 
-use crate::upgrade::{self, Keys, text};
-use crate::{network_boot, shared, single};
-
-pub fn trials() -> Vec<Trial> {
+pub fn on_qemu() -> Vec<Trial> {
     let trial = |name: &str, test: fn(&Release) -> Result<()>| {
         shared::alone(&format!("release::{name}"), move || test(&Release::unpack()?))
     };
@@ -59,7 +58,7 @@ impl Release {
 
 fn qcow2(release: &Release) -> Result<()> {
     let images = release.place("single.qcow2", "single/disk.qcow2")?;
-    single::test(&["--driver", "qemu", "--boot", "disk", "--images", &text(&images)])
+    single_node::test(&["--driver", "qemu", "--boot", "disk", "--images", &text(&images)])
 }
 
 fn network(release: &Release) -> Result<()> {
@@ -83,7 +82,7 @@ fn iso_and_update(release: &Release) -> Result<()> {
     let keys = Keys::of(&[])?;
     let other = upgrade::upgrade(&setup, &upgrade::build(&setup, "other", &keys, &[&keys], &[])?)?;
     let update = release.path("updates/lb.update");
-    let (succeeded, printed) = upgrade::slipway(&setup, &["upgrade", &text(&update)])?;
+    let (succeeded, printed) = commands::slipway(&setup, &["upgrade", &text(&update)])?;
     ensure!(!succeeded && printed.contains("not trusted"), "the release key is trusted: {printed}");
     cli::run(["keys", "sign", &text(&update)])?;
     let version = upgrade::upgrade(&setup, &update)?;
@@ -91,7 +90,7 @@ fn iso_and_update(release: &Release) -> Result<()> {
     Ok(())
 }
 
-/// `other_host.rs` compiles from such a file.
+/// The suite `install` compiles from such a file.
 fn offline(release: &Release) -> Result<()> {
     let sources = text(&release.files.join("slipway-sources.tar.zst"));
     let all = "fetch lb single --component slipway --component kernel-um --tools boot --tools qemu";

@@ -10,16 +10,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
+use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
-use e2e::{cli, wait};
+use e2e::outage::Gaps;
+use e2e::process::Process;
+use e2e::three_nodes::{self, MACHINES};
+use e2e::{changes, postgres, shared, wait};
 use libtest_mimic::Trial;
 use serde_json::Value;
-
-use crate::ha::Process;
-use crate::outage::Gaps;
-use crate::three::{self, MACHINES};
-use crate::upgrade::text;
-use crate::{life, postgres, shared};
 
 const TIMEOUT: Duration = Duration::from_secs(400);
 const WEB: [&str; 2] = [
@@ -35,57 +33,22 @@ struct Scene {
     identities: Vec<Value>,
 }
 
-pub fn trials() -> Vec<Trial> {
-    let trial = |name: &str, test: fn(&Scene) -> Result<()>| {
-        Trial::test(format!("whole_life::{name}"), move || shared::run(module_path!(), boot, test))
-    };
-    vec![
-        trial("one_machine_moves_while_clients_read_and_write", one_machine),
-        trial("two_machines_swap_their_addresses_despite_a_power_cut", swapped),
-        trial("all_machines_move_to_another_subnet_although_one_was_off", other_subnet),
-        trial("power_alone_starts_a_cluster_again_and_leaves_no_dead_pods", off_and_on),
-        trial("a_cluster_starts_after_400_days", much_later),
-    ]
-}
-
-fn boot() -> Result<Scene> {
-    let disks = tempfile::tempdir()?;
-    let mut options = ["--driver", "uml", "--timeout", "900"].map(str::to_owned).to_vec();
-    for machine in MACHINES {
-        fs::File::create(disks.path().join(machine))?.set_len(16 << 30)?;
-        options.push(format!("--data-disk={machine}={}", text(&disks.path().join(machine))));
-    }
-    let cluster =
-        Cluster::boot_with(&three::description(), &options.iter().map(String::as_str).collect::<Vec<_>>())?;
-    postgres::start(&cluster)?;
-    WEB.iter().try_for_each(|words| cluster.kubectl(&words.split(' ').collect::<Vec<_>>()).map(drop))?;
-    Ok(Scene { identities: identities(&cluster)?, cluster, options, _disks: disks })
-}
-
-/// Of members and Nodes.
-fn identities(cluster: &Cluster) -> Result<Vec<Value>> {
-    let members = Client::admin(&cluster.files()).results(&["etcd", "status"])?;
-    let members = members.iter().map(|member| Ok(member["reply"]["member"]["id"].clone()));
-    let nodes = MACHINES.iter().map(|name| Ok(cluster.get(&["node", name])?["metadata"]["uid"].take()));
-    members.chain(nodes).collect()
-}
-
 impl Scene {
     fn edit(&self, changes: &[(&str, &str)]) -> Result<()> {
         let description = fs::read_to_string(self.cluster.files().join("cluster.toml"))?;
-        life::describe(
+        changes::describe(
             &self.cluster,
             &changes.iter().fold(description, |text, (from, to)| text.replace(from, to)),
         )
     }
 
     fn refusal(&self, verb: &[&str]) -> Result<String> {
-        Ok(format!("{:#}", life::change(&self.cluster, verb).err().context("the command has succeeded")?))
+        Ok(format!("{:#}", changes::change(&self.cluster, verb).err().context("the command has succeeded")?))
     }
 
     fn is_whole(&self, addresses: [&str; 3]) -> Result<()> {
         let cluster = &self.cluster;
-        three::healthy(cluster)?;
+        three_nodes::healthy(cluster)?;
         ensure!(identities(cluster)? == self.identities, "there are new members or Nodes");
         wait::until("the Nodes have their addresses, and the database its row", TIMEOUT, || {
             for (machine, address) in MACHINES.into_iter().zip(addresses) {
@@ -110,6 +73,43 @@ impl Scene {
     }
 }
 
+pub fn trials() -> Vec<Trial> {
+    let trial = |name: &str, test: fn(&Scene) -> Result<()>| {
+        Trial::test(format!("relocation::{name}"), move || shared::run(module_path!(), boot, test))
+    };
+    vec![
+        trial("one_machine_moves_while_clients_read_and_write", one_machine),
+        trial("two_machines_swap_their_addresses_despite_a_power_cut", swapped),
+        trial("all_machines_move_to_another_subnet_although_one_was_off", other_subnet),
+        trial("power_alone_starts_a_cluster_again_and_leaves_no_dead_pods", off_and_on),
+        trial("a_cluster_starts_after_400_days", much_later),
+    ]
+}
+
+fn boot() -> Result<Scene> {
+    let disks = tempfile::tempdir()?;
+    let mut options = ["--driver", "uml", "--timeout", "900"].map(str::to_owned).to_vec();
+    for machine in MACHINES {
+        fs::File::create(disks.path().join(machine))?.set_len(16 << 30)?;
+        options.push(format!("--data-disk={machine}={}", text(&disks.path().join(machine))));
+    }
+    let cluster = Cluster::boot_with(
+        &three_nodes::description(),
+        &options.iter().map(String::as_str).collect::<Vec<_>>(),
+    )?;
+    postgres::start(&cluster)?;
+    WEB.iter().try_for_each(|words| cluster.kubectl(&words.split(' ').collect::<Vec<_>>()).map(drop))?;
+    Ok(Scene { identities: identities(&cluster)?, cluster, options, _disks: disks })
+}
+
+/// Of members and Nodes.
+fn identities(cluster: &Cluster) -> Result<Vec<Value>> {
+    let members = Client::admin(&cluster.files()).results(&["etcd", "status"])?;
+    let members = members.iter().map(|member| Ok(member["reply"]["member"]["id"].clone()));
+    let nodes = MACHINES.iter().map(|name| Ok(cluster.get(&["node", name])?["metadata"]["uid"].take()));
+    members.chain(nodes).collect()
+}
+
 fn one_machine(scene @ Scene { cluster, .. }: &Scene) -> Result<()> {
     scene.edit(&[("10.77.0.12", "10.77.0.22")])?;
     ensure!(scene.refusal(&["apply"])?.contains("slipway cluster move"));
@@ -117,9 +117,9 @@ fn one_machine(scene @ Scene { cluster, .. }: &Scene) -> Result<()> {
     // As after a pull from git: no list has the machine's old address.
     let list = cluster.files().join("node-api/machines.toml");
     fs::write(&list, fs::read_to_string(&list)?.replace("10.77.0.12", "10.77.0.22"))?;
-    ensure!(life::change(cluster, &["move", "--dry-run"])?.contains("s3: no answer"));
+    ensure!(changes::change(cluster, &["move", "--dry-run"])?.contains("s3: no answer"));
     let words = ["move", "--reboot", "--yes", "--at", "s3=10.77.0.12"];
-    let moving = || life::change(cluster, &words).map(|printed| println!("{printed}"));
+    let moving = || changes::change(cluster, &words).map(|printed| println!("{printed}"));
     let gaps = Gaps::during(cluster, moving)?;
     scene.is_whole(["10.77.0.10", "10.77.0.11", "10.77.0.22"])?;
     gaps.check("a machine moved")
@@ -137,7 +137,7 @@ fn swapped(scene @ Scene { cluster, .. }: &Scene) -> Result<()> {
     MACHINES.iter().try_for_each(|machine| cluster.power("kill", machine))?;
     MACHINES.iter().try_for_each(|machine| cluster.power("start", machine))?;
     let printed = wait::until("the move is finished", TIMEOUT, || {
-        life::change(cluster, &["move", "--reboot", "--yes"])
+        changes::change(cluster, &["move", "--reboot", "--yes"])
     })?;
     println!("{printed}");
     scene.is_whole(["10.77.0.11", "10.77.0.10", "10.77.0.22"])
@@ -150,7 +150,7 @@ fn other_subnet(scene @ Scene { cluster, options, .. }: &Scene) -> Result<()> {
                   accessModes: [ReadWriteMany], nfs: {server: 10.77.0.5, path: /}}}";
     cluster.apply(&format!("---\n{volume}"))?;
     scene.edit(&[("10.77.0.", "10.88.0.")])?;
-    let preview = life::change(cluster, &["move", "--dry-run"])?;
+    let preview = changes::change(cluster, &["move", "--dry-run"])?;
     for line in
         ["s3: 10.77.0.22 -> 10.88.0.22", "10.77.0.5 in persistentvolumes/share", "kubeconfigs of other users"]
     {
@@ -174,7 +174,7 @@ fn other_subnet(scene @ Scene { cluster, options, .. }: &Scene) -> Result<()> {
     new.into_iter().try_for_each(|(path, bytes)| fs::write(path, bytes))?;
     booted?;
     scene.is_whole(["10.88.0.11", "10.88.0.10", "10.88.0.22"])?;
-    ensure!(life::change(cluster, &["apply"])?.contains("no changes"));
+    ensure!(changes::change(cluster, &["apply"])?.contains("no changes"));
     Ok(())
 }
 

@@ -6,23 +6,34 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use e2e::cli;
+use e2e::cli::{self, text};
+use e2e::commands::{run, status};
+use e2e::console::{UP, causes, restart};
+use e2e::descriptions::{self, encrypted};
+use e2e::disks::{blank, resize};
 use e2e::machine::Setup;
+use e2e::shared::alone;
+use e2e::{lab_files, versions};
 use image_format::disk::{self, ESP, SLOT_B};
-
-use super::{UP, blank, causes, encrypted, resize, restart, run, status};
-use crate::upgrade::text;
-use crate::{bad_upgrade, links, network_boot};
+use libtest_mimic::Trial;
 
 const LAB: &str = "e2e-tpm";
 const UNLOCKED: &str = "unlocked by the TPM";
 /// The disks agent says this after it has sealed.
 const SEALED: &str = "problem: the config disk";
 
-pub fn test() -> Result<()> {
+pub fn on_qemu() -> Vec<Trial> {
+    vec![
+        alone("tpm::the_tpm_unlocks_only_the_machines_own_systems", test),
+        alone("tpm::a_stick_installs_a_mirror_that_the_tpm_unlocks", || installation("usb")),
+        alone("tpm::pxe_installs_a_mirror_that_the_tpm_unlocks", || installation("pxe")),
+    ]
+}
+
+fn test() -> Result<()> {
     let mut setup = Setup::described(LAB, |demo| encrypted(demo, "tpm = true") + "kexec = true")?;
     setup.build_signed_image()?;
-    let (update, other) = (bad_upgrade::good(&setup)?, setup.path("other"));
+    let (update, other) = (versions::good(&setup)?, setup.path("other"));
     let key = text(&setup.path("keys/config.pub"));
     cli::run(["build", "lb", "--artifact=disk", "--trust-key", &key, "--out", &text(&other)])?;
     let (disk, client, [qemu, ovmf]) =
@@ -37,7 +48,7 @@ pub fn test() -> Result<()> {
     causes(machine, UNLOCKED, || run(&setup, &["upgrade", &text(&update)]))?;
     machine.wait_for_line(&["rebooting by the firmware: the TPM"], 0)?;
 
-    let files = network_boot::lab_directory(LAB)?.join("lb1");
+    let files = lab_files::lab_directory(LAB)?.join("lb1");
     let unlock = || {
         status(client, "locked: TPM")
             .and_then(|()| causes(machine, SEALED, || run(&setup, &["unlock", "--yes"])))
@@ -61,9 +72,9 @@ pub fn test() -> Result<()> {
 }
 
 /// A new server with two blank disks.
-pub fn installation(medium: &str) -> Result<()> {
+fn installation(medium: &str) -> Result<()> {
     let lines = "install = true\ndisk.serial = 'disk0'\nmirror.size = '4 GiB'";
-    let describe = |demo: &str| encrypted(&links::described(demo, "", lines), "tpm = true");
+    let describe = |demo: &str| encrypted(&descriptions::described(demo, "", lines), "tpm = true");
     let setup = Setup::described(&format!("e2e-tpm-{medium}"), describe)?;
     let [first, second] = &["first", "second"].map(|name| setup.path(name));
     resize(first, 3).and_then(|()| resize(second, 4))?;

@@ -61,7 +61,7 @@ pub fn run(args: &Args) -> Result<()> {
     make(&root().join("out/release").join(VERSION), &signature::key(args.no_passphrase)?)
 }
 
-/// Where the suite `release` finds its files. `tests/booted/release.rs` has this path, too.
+/// Where the suite `release` finds its files. `tests/booted/release/mod.rs` has this path, too.
 fn for_tests() -> PathBuf {
     target_dir().join("release-test")
 }
