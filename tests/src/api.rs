@@ -3,10 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 use crate::cli;
+
+/// TLS alerts for a certificate of another CA. If both CAs have the same name, the signature fails.
+pub const FOREIGN_CA: [&str; 2] = ["UnknownCA", "DecryptError"];
 
 /// A client of one cluster.
 #[derive(Debug, Clone)]
@@ -82,6 +85,20 @@ impl Client {
             Some(error) => Ok(error.to_owned()),
             None => bail!("slipway {} succeeded: {results:?}", args.join(" ")),
         }
+    }
+
+    /// Requires that the machine refuses this client's certificate with one of these alerts.
+    pub fn gets_tls_alert(&self, machine: &str, alerts: &[&str]) -> Result<()> {
+        let mut error = String::new();
+        // The machine closes the connection at once, and the reset can discard the alert.
+        for _ in 0..50 {
+            error = self.error(machine, &["status"])?;
+            ensure!(!error.contains("no answer"), "{error}");
+            if alerts.iter().any(|alert| error.contains(alert)) {
+                return Ok(());
+            }
+        }
+        bail!("{machine} has sent none of the alerts {alerts:?}: {error}")
     }
 
     /// The JSON lines of a stream.

@@ -15,6 +15,7 @@ pub mod descriptions;
 pub mod disks;
 pub mod echo;
 pub mod etcd;
+pub mod expect;
 pub mod failover;
 pub mod firewall;
 pub mod image_load;

@@ -35,7 +35,7 @@ fn upgrades() -> Result<()> {
     ensure!(first != second, "both updates have version {first}");
 
     let (succeeded, printed) = slipway(&setup, &["upgrade", &text(&both)])?;
-    ensure!(!succeeded, "an older update is accepted: {printed}");
+    ensure!(!succeeded && printed.contains("the update is older than the system"), "{printed}");
     let (succeeded, printed) = slipway(&setup, &["rollback"])?;
     ensure!(succeeded && version(&printed)? == first, "slipway rollback prints {printed}");
     Ok(())

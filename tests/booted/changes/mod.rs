@@ -14,9 +14,9 @@ use e2e::changes::{change, describe};
 use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
 use e2e::manifests::{self, FILE};
-use e2e::shared;
 use e2e::upgrade::{self, Keys};
 use e2e::wait::{self, TIMEOUT};
+use e2e::{expect, shared};
 use libtest_mimic::Trial;
 use serde_json::{Value, json};
 
@@ -135,7 +135,7 @@ fn refused_object(cluster: &Cluster) -> Result<()> {
 
     apply(cluster, OBJECTS)?;
     ensure!(version()? == "1", "the old file has not undone the change");
-    ensure!(cluster.get(&["configmap", "old"]).is_err(), "a removed object is still there");
+    expect::error(cluster.get(&["configmap", "old"]), r#"configmaps "old" not found"#)?;
     cluster.get(&["service", "helm"])?;
     ensure!(cluster.get(&["deployment", "twice"])?["spec"]["replicas"] == 1, "a change of kubectl is undone");
     let class = cluster.get(&["storageclass", "local-path"])?;
@@ -240,7 +240,8 @@ fn restored(cluster: &Cluster) -> Result<()> {
     let contents: Value = serde_json::from_str(client.text(&verify)?.lines().last().unwrap_or_default())?;
     let objects = &contents["objects"];
     ensure!(objects["secrets"].as_u64() >= Some(1) && objects["databases.test.example"] == 1, "{contents}");
-    ensure!(objects["nodes"].as_u64() >= Some(1) && cluster.get(&["secret", "kept"]).is_err(), "{contents}");
+    ensure!(objects["nodes"].as_u64() >= Some(1), "{contents}");
+    expect::error(cluster.get(&["secret", "kept"]), r#"secrets "kept" not found"#)?;
 
     client.text(&["etcd", "restore", &snapshot])?;
     // `marker` in base64.

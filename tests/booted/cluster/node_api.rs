@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use e2e::api::Client;
+use e2e::api::{Client, FOREIGN_CA};
 use e2e::cli;
 use e2e::metrics::scrape;
 use e2e::wait::{self, TIMEOUT};
@@ -418,6 +418,7 @@ fn certificates(shared: &Shared) -> Result<()> {
         let refused = admin(shared).with_identity("other").error(WORKER, &status)?;
         ensure!(!refused.contains("no answer"), "{refused}");
     }
+    admin(shared).with_identity("other").gets_tls_alert(WORKER, &FOREIGN_CA)?;
     // The client refuses machines with a certificate of another CA.
     let ca = files.join("ca.crt");
     let own = fs::read(&ca).with_context(|| format!("reading {}", ca.display()))?;
@@ -430,9 +431,7 @@ fn certificates(shared: &Shared) -> Result<()> {
 
     let expired = identity(shared, "expired", &["--role", "admin", "--days", "0"])?;
     std::thread::sleep(Duration::from_secs(2));
-    let refused = expired.error(WORKER, &status)?;
-    ensure!(!refused.contains("no answer"), "{refused}");
-    Ok(())
+    expired.gets_tls_alert(WORKER, &["CertificateExpired"])
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
@@ -496,7 +495,8 @@ fn stopped_machines(shared: &Shared) -> Result<()> {
         .lines()
         .map(|line| Ok((started.elapsed(), line.context("reading the output of slipway")?)))
         .collect::<Result<_>>()?;
-    ensure!(!status.wait().context("waiting for slipway")?.success(), "slipway ignores missing replies");
+    let status = status.wait().context("waiting for slipway")?;
+    ensure!(status.code() == Some(1), "without two replies, slipway ended with {status}");
     for machine in ["lb1", "etcd1"] {
         let (time, _) = lines
             .iter()

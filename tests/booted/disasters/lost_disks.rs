@@ -9,7 +9,7 @@ use e2e::etcd::{create, exists};
 use e2e::outage::Gaps;
 use e2e::three_nodes::{self, MACHINES};
 use e2e::wait::{self, TIMEOUT};
-use e2e::{postgres, shared};
+use e2e::{expect, postgres, shared};
 use libtest_mimic::Trial;
 
 const FILLER: &str = "
@@ -98,7 +98,7 @@ fn all_new(cluster: &Cluster) -> Result<()> {
     MACHINES.iter().try_for_each(|machine| wipe(cluster, machine))?;
     MACHINES.iter().try_for_each(|machine| cluster.power("start", machine))?;
     three_nodes::healthy(cluster)?;
-    ensure!(cluster.get(&["secret", "kept"]).is_err(), "the new machines have old data");
+    expect::error(cluster.get(&["secret", "kept"]), r#"secrets "kept" not found"#)?;
     client.text(&["etcd", "restore", &file])?;
     // `marker` in base64.
     ensure!(cluster.get(&["secret", "kept"])?["data"]["text"] == "bWFya2Vy", "the Secret has changed");

@@ -9,12 +9,12 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use e2e::api::Client;
+use e2e::api::{Client, FOREIGN_CA};
 use e2e::changes::{add, change, describe};
 use e2e::cluster::Cluster;
 use e2e::descriptions::SECOND_WORKER;
 use e2e::wait::{self, TIMEOUT};
-use e2e::{cli, disks, echo, shared};
+use e2e::{cli, disks, echo, expect, shared};
 use libtest_mimic::{Failed, Trial};
 use serde_json::Value;
 
@@ -187,7 +187,7 @@ fn rotated_service_accounts(cluster: &Cluster) -> Result<()> {
     let new = new_token()?;
     ensure!(is_valid(&old)? && is_valid(&new)?, "a token was refused after the first run");
     let early = change(cluster, &["rotate", "service-account"]);
-    ensure!(early.is_err(), "the old key was dropped while pods may have tokens of it");
+    expect::error(early, "pods may have tokens of the old key")?;
 
     let secrets = cluster.files().join("secrets.toml");
     let text = fs::read_to_string(&secrets).context("reading secrets.toml")?;
@@ -227,7 +227,7 @@ fn rotated_cas(cluster: &Cluster) -> Result<()> {
         change(cluster, &["rotate", "ca"]).map(drop)
     })?;
 
-    old_client.error("w1", &["version"])?;
+    old_client.gets_tls_alert("w1", &FOREIGN_CA)?;
     let mut mixed = kubeconfig(cluster)?;
     mixed["users"] = old["users"].clone();
     let file = cluster.files().join("old.kubeconfig");

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
 use e2e::changes::change;
 use e2e::cluster::Cluster;
+use e2e::expect;
 use e2e::manifests::{FILE, boot_with};
 use e2e::wait::{self, TIMEOUT};
 
@@ -52,7 +53,7 @@ pub fn follow_their_file(cluster: &Cluster) -> Result<()> {
     edit(&format!("{changed}{REFUSED}"))?;
     let planned = change(cluster, &["apply", "--dry-run"])?;
     ensure!(planned.contains("cp1: manifests: deletes Colour red"), "{planned}");
-    ensure!(change(cluster, &["apply"]).is_err(), "apply succeeds with a refused object");
+    expect::error(change(cluster, &["apply"]), "the API server refuses objects")?;
     let client = Client::admin(&cluster.files());
     wait::until("the refused object is reported", TIMEOUT, || {
         let status = client.text(&["status"])?;

@@ -128,7 +128,10 @@ fn fixes(scene: &Scene) -> Result<()> {
     has(&scene.night(0, UPDATES, [-60, 3600])?, &["drain w1: done"])?;
     has(&scene.expect(0, "audit --feeds feeds", &[])?, &["0 that a rebuild fixes"])?;
     has(&scene.expect(0, "audit-log", &[])?, &["w1", "cron (upgrader)", "upgrade/boot", "ok", "version "])?;
-    scene.expect(1, "reboot --node w1 --identity cron", &[])?;
+    has(
+        &scene.expect(1, "reboot --node w1 --identity cron", &[])?,
+        &["has the role upgrader", "needs admin"],
+    )?;
     scene.expect(0, "build worker --artifact uki --out verified", &[])?;
     let kernel =
         fs::read_dir(scene.home.path().join("verified/worker"))?.flatten().map(|entry| text(&entry.path()));
