@@ -199,10 +199,7 @@ fn upgrade() -> Result<()> {
 fn twenty() -> Result<()> {
     let cluster = &Cluster::boot(EXAMPLE)?;
     let started = Instant::now();
-    // On two slow cores, twenty boots at once leave the control plane too little CPU time.
-    for count in ["5", "10", "15", "20"] {
-        resize(cluster, &[count])?;
-    }
+    resize(cluster, &["20"])?;
     members::<20>(cluster)?.iter().try_for_each(|name| cluster.node_ready(name, TIMEOUT).map(drop))?;
     println!("twenty members are Ready after {} s", started.elapsed().as_secs());
     let replies = Client::admin(&cluster.files()).results(&["status"])?;
