@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::api::Client;
 use crate::cli::text;
-use crate::{cli, wait};
+use crate::{cli, site_tools, wait};
 
 const NAME: &str = "lb1";
 /// The files are sparse.
@@ -126,7 +126,7 @@ impl Setup {
     pub fn used_disk(&self, name: &str) -> Result<PathBuf> {
         const START: u64 = 1 << 20;
         let path = self.blank_disk(name)?;
-        let mut made = Command::new("mke2fs");
+        let mut made = site_tools::mke2fs()?;
         let made = made.args(["-q", "-F", "-t", "ext4", "-L", "photos", "-E"]);
         let made =
             made.arg(format!("offset={START}")).arg(&path).arg("64M").status().context("starting mke2fs")?;

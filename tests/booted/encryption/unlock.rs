@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::Duration;
@@ -64,7 +63,7 @@ pub fn operator() -> Result<()> {
             "the disk has the machine's key in plain text"
         );
         let place = format!("offset={}", disk::start(&STATE));
-        site_tools::output(Command::new("mke2fs").args([
+        site_tools::output(site_tools::mke2fs()?.args([
             "-qF",
             "-L",
             STATE.name,
