@@ -69,11 +69,20 @@ impl Release {
             extract.args(["-o", "pipefail", "-c", script, commit]).args([&partial, &root]);
             run(extract.current_dir(cli::root())).context("extracting the release from git's history")?;
         }
-        let mut build = Command::new("cargo");
-        // The releases share most crates, and their tests run one after another.
-        build.args(["build", "--package", "slipway", "--target-dir", "../target"]).current_dir(&root);
-        run(&mut build).context("building the release")?;
-        Ok(Self { program: root.join("../target/debug/slipway"), root })
+        let kept = root.with_extension("bin");
+        let program = kept.join("slipway");
+        if !program.exists() {
+            let mut build = Command::new("cargo");
+            // The releases share most crates, and their tests run one after another.
+            build.args(["build", "--package", "slipway", "--target-dir", "../target"]).current_dir(&root);
+            run(&mut build).context("building the release")?;
+            let partial = program.with_extension("partial");
+            fs::create_dir_all(&kept)
+                .and_then(|()| fs::copy(root.join("../target/debug/slipway"), &partial))
+                .and_then(|_| fs::rename(&partial, &program))
+                .context("keeping the release's program")?;
+        }
+        Ok(Self { program, root })
     }
 
     fn slipway(&self, arguments: &[&str]) -> Result<()> {
