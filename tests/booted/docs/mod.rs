@@ -109,9 +109,8 @@ fn run(session: &Session) -> Result<()> {
     let program = cli::path()?;
     let programs = program.parent().unwrap_or(Path::new("."));
     let commands = session.pages.iter().map(|page| commands(page)).collect::<Result<Vec<_>>>()?.concat();
-    // Detached labs would outlive the test.
-    let stop =
-        r#"trap 'for lab in $(ls "$XDG_STATE_HOME/slipway/labs"); do slipway lab down $lab; done' EXIT"#;
+    // Detached labs would outlive the test. After Ctrl-C, any output would end the shell by SIGPIPE.
+    let stop = r#"trap 'for lab in $(ls "$XDG_STATE_HOME/slipway/labs"); do slipway lab down $lab; done &>/dev/null' EXIT"#;
     let script =
         format!("PATH={}:$PATH\n{stop}\n{}\n{}", programs.display(), session.before, commands.join("\n"));
     let output = Command::new("bash")
