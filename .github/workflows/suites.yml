@@ -16,13 +16,9 @@ jobs:
         # A unit test of xtask compares this list with tests/suites.toml.
         suite:
           - addons
-          - arm64
-          - arm64-mixed
-          - arm64-upgrades
           - bad-upgrades
           - boot
           - changes
-          - cilium
           - clouds
           - cluster
           - config-rollback
@@ -37,8 +33,6 @@ jobs:
           - inspect
           - install
           - ipv6
-          - kernel-modules
-          - kexec
           - lifecycle
           - lost-nodes
           - minor-versions
@@ -47,10 +41,8 @@ jobs:
           - patches
           - plugins
           - pools
-          - release
           - relocation
           - rolling-upgrades
-          - tpm
     uses: ./.github/workflows/xtask.yml
     with:
       arguments: test --suite ${{ matrix.suite }}

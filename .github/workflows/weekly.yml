@@ -24,3 +24,23 @@ jobs:
       arguments: fuzz --seconds 600 --no-keep
       name: fuzz
       minutes: 240
+
+  suite:
+    strategy:
+      fail-fast: false
+      matrix:
+        # A unit test of xtask compares this list with tests/suites.toml.
+        suite:
+          - arm64
+          - arm64-mixed
+          - arm64-upgrades
+          - cilium
+          - kernel-modules
+          - kexec
+          - release
+          - tpm
+    uses: ./.github/workflows/xtask.yml
+    with:
+      arguments: test --suite ${{ matrix.suite }}
+      name: ${{ matrix.suite }}
+      minutes: 240

@@ -10,7 +10,8 @@ use nix::unistd::geteuid;
 use crate::run::{cargo, command, loud, target_dir};
 
 /// Programs that have another name than their package.
-const PACKAGES: [(&str, &str); 10] = [
+const PACKAGES: [(&str, &str); 11] = [
+    ("debugfs", "e2fsprogs"),
     ("e2fsck", "e2fsprogs"),
     (HELM, "kubernetes-helm"),
     ("mkfs.btrfs", "btrfs-progs"),

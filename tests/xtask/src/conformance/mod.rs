@@ -18,7 +18,7 @@ use images::ImageSpec;
 use specs::{Event, Selection};
 
 const SUITE: &str = "tests/conformance.toml";
-const LAB: &str = "conformance";
+pub const LAB: &str = "conformance";
 
 #[derive(Debug, Default, clap::Args)]
 pub struct Args {

@@ -19,12 +19,14 @@ pub struct Results {
     pub failures: Vec<String>,
     /// Reasons.
     pub skips: Vec<String>,
+    /// Reasons of skips that do not fail the run.
+    pub excused: Vec<String>,
 }
 
 impl Results {
     pub fn of(name: &str, passed: bool) -> Self {
         let failures = if passed { Vec::new() } else { vec![name.to_owned()] };
-        Self { counts: Counts::of(passed), failures, skips: Vec::new() }
+        Self { counts: Counts::of(passed), failures, ..Self::default() }
     }
 
     /// Counts passed tests as skipped. One test can give several reasons.
@@ -33,6 +35,10 @@ impl Results {
         self.counts.passed -= skipped;
         self.counts.skipped += skipped;
         self.skips.extend(reasons);
+    }
+
+    pub fn excuse_skips(&mut self) {
+        self.excused.append(&mut self.skips);
     }
 
     pub fn verdict(&self, allow_skips: bool) -> Result<()> {
@@ -49,11 +55,17 @@ impl Results {
     }
 }
 
+/// An ordinary user cannot install the reference programs of unit tests. `ci` is the value of the variable `CI`.
+pub fn may_skip_unit_tests(is_root: bool, ci: Option<&str>) -> bool {
+    !is_root && !matches!(ci, Some("true" | "1"))
+}
+
 impl AddAssign for Results {
     fn add_assign(&mut self, other: Self) {
         self.counts += other.counts;
         self.failures.extend(other.failures);
         self.skips.extend(other.skips);
+        self.excused.extend(other.excused);
     }
 }
 
@@ -74,6 +86,17 @@ mod tests {
         assert_eq!(results.counts, Counts { passed: 1, failed: 0, skipped: 1 });
         assert!(results.verdict(false).unwrap_err().to_string().ends_with("no sfdisk here"));
         results.verdict(true).unwrap();
+    }
+
+    #[test]
+    fn only_ordinary_users_outside_ci_may_skip_unit_tests() {
+        assert!(may_skip_unit_tests(false, None));
+        assert!(!may_skip_unit_tests(true, None) && !may_skip_unit_tests(false, Some("true")));
+        let mut results = with_skip("no sfdisk here");
+        results.excuse_skips();
+        results.verdict(false).unwrap();
+        results += with_skip("a later test of a suite");
+        assert!(results.verdict(false).unwrap_err().to_string().ends_with("of a suite"));
     }
 
     #[test]

@@ -1,9 +1,13 @@
 //! Reads `tests/suites.toml`, and decides which suite has a test.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
+
+use super::jobs::Job;
+use crate::run::root;
 
 pub const FILE: &str = "tests/suites.toml";
 /// Part of `cargo xtask check`.
@@ -11,22 +15,46 @@ pub const CHECK: &str = "check";
 /// Part of `cargo xtask test`.
 pub const DEFAULT: &str = "default";
 
+/// The head of the file explains the keys.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Suite {
     pub about: String,
-    /// Images in `out/`.
+    pub alias: Option<String>,
+    pub weekly: bool,
+    pub minutes: usize,
     pub roles: Vec<String>,
-    /// Roles that also need a disk image, an ISO and network boot files there.
     pub media: Vec<String>,
-    /// Programs of the host.
+    pub components: Vec<String>,
+    pub fetch: Vec<String>,
     pub programs: Vec<String>,
-    /// Whether the tests need the files of a release.
+    pub secure_boot: bool,
     pub release: bool,
-    /// Tests that run one after another.
-    tests: Vec<String>,
-    /// Tests that run at the same time as others.
+    pub paths: Vec<String>,
     parallel: Vec<String>,
+    tests: Vec<String>,
+    alone: Vec<String>,
+}
+
+impl Suite {
+    /// When the workflows run the suite.
+    pub fn schedule(&self, name: &str) -> &'static str {
+        match name {
+            CHECK | DEFAULT => "on push",
+            _ if self.weekly => "weekly",
+            _ => "nightly",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// Beside any other test.
+    Parallel,
+    /// One after another, beside other jobs.
+    InOrder,
+    /// One after another, while no other test runs.
+    Alone,
 }
 
 #[derive(Debug, Deserialize)]
@@ -37,27 +65,48 @@ pub struct Suites(pub BTreeMap<String, Suite>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place<'a> {
     pub suite: &'a str,
-    pub is_parallel: bool,
+    pub mode: Mode,
 }
 
 impl Suites {
+    pub fn load() -> Result<Self> {
+        Self::parse(&fs::read_to_string(root().join(FILE)).with_context(|| format!("reading {FILE}"))?)
+    }
+
     pub fn parse(text: &str) -> Result<Self> {
         toml::from_str(text).with_context(|| format!("reading {FILE}"))
     }
 
     pub fn get(&self, name: &str) -> Result<&Suite> {
         let names = || self.0.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-        self.0.get(name).with_context(|| format!("there is no suite {name:?}; the suites are {}", names()))
+        let renamed = || self.0.values().find(|suite| suite.alias.as_deref() == Some(name));
+        self.0
+            .get(name)
+            .or_else(renamed)
+            .with_context(|| format!("there is no suite {name:?}; the suites are {}", names()))
+    }
+
+    pub fn names(&self, is_wanted: impl Fn(&str, &Suite) -> bool) -> Vec<&str> {
+        self.0.iter().filter(|(name, suite)| is_wanted(name, suite)).map(|(name, _)| name.as_str()).collect()
+    }
+
+    pub fn of(&self, jobs: &[Job]) -> impl Iterator<Item = &Suite> {
+        jobs.iter().map(|job| &self.0[&job.suite])
+    }
+
+    /// The values of a list in the suites of all jobs, each once.
+    pub fn union(&self, jobs: &[Job], list: fn(&Suite) -> &Vec<String>) -> Vec<&str> {
+        BTreeSet::from_iter(self.of(jobs).flat_map(list).map(String::as_str)).into_iter().collect()
     }
 
     /// Each beginning of a name in the file.
-    fn entries(&self) -> impl Iterator<Item = (&str, Place<'_>)> {
+    pub fn entries(&self) -> impl Iterator<Item = (&str, Place<'_>)> {
         self.0.iter().flat_map(|(suite, own)| {
-            [(&own.tests, false), (&own.parallel, true)].into_iter().flat_map(
-                move |(entries, is_parallel)| {
-                    entries.iter().map(move |entry| (entry.as_str(), Place { suite, is_parallel }))
-                },
-            )
+            [(&own.parallel, Mode::Parallel), (&own.tests, Mode::InOrder), (&own.alone, Mode::Alone)]
+                .into_iter()
+                .flat_map(move |(entries, mode)| {
+                    entries.iter().map(move |entry| (entry.as_str(), Place { suite, mode }))
+                })
         })
     }
 
@@ -112,8 +161,15 @@ mod tests {
     fn the_longest_entry_decides_the_suite() {
         let suites = Suites::parse(TEXT).unwrap();
         suites.check(&TESTS).unwrap();
-        let places = TESTS.map(|test| suites.place(test).map(|place| (place.suite, place.is_parallel)));
-        assert_eq!(places, [Some(("default", false)), Some(("failover", false)), Some(("failover", true))]);
+        let places = TESTS.map(|test| suites.place(test).map(|place| (place.suite, place.mode)));
+        assert_eq!(
+            places,
+            [
+                Some(("default", Mode::InOrder)),
+                Some(("failover", Mode::InOrder)),
+                Some(("failover", Mode::Parallel))
+            ]
+        );
     }
 
     #[test]
@@ -139,12 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn the_nightly_workflow_runs_all_other_suites() {
-        let suites = Suites::parse(include_str!("../../../suites.toml")).unwrap();
-        let workflow = include_str!("../../../../.github/workflows/suites.yml");
-        let listed = workflow.rsplit_once("suite:\n").unwrap().1.lines();
-        let listed: Vec<&str> = listed.map_while(|line| line.trim().strip_prefix("- ")).collect();
-        let nightly = suites.0.keys().filter(|name| ![CHECK, DEFAULT].contains(&name.as_str()));
-        assert_eq!(listed, nightly.collect::<Vec<_>>());
+    fn the_workflows_run_all_other_suites() {
+        let suites = Suites::load().unwrap();
+        for (file, schedule) in [("suites.yml", "nightly"), ("weekly.yml", "weekly")] {
+            let workflow = fs::read_to_string(root().join(".github/workflows").join(file)).unwrap();
+            let listed = workflow.rsplit_once("suite:\n").unwrap().1.lines();
+            let listed: Vec<&str> = listed.map_while(|line| line.trim().strip_prefix("- ")).collect();
+            assert_eq!(listed, suites.names(|name, suite| suite.schedule(name) == schedule), "{file}");
+        }
     }
 }

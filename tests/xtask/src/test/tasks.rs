@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::events;
 use super::results::Results;
@@ -31,9 +31,11 @@ pub const ALL: [Task; 9] = [
     ("release::the_debian_package_boots_a_cluster_in_a_container", release::test_package),
 ];
 
-pub fn run((name, task): &Task) -> Results {
+pub fn run(name: &str) -> Result<Results> {
+    let (_, task) =
+        ALL.iter().find(|task| task.0 == name).with_context(|| format!("finding the task {name}"))?;
     println!("test {name} ...");
     let started = Instant::now();
     let outcome = task().inspect_err(|error| println!("Error: {error:#}"));
-    events::report(name, outcome.is_ok(), started.elapsed())
+    Ok(events::report(name, outcome.is_ok(), started.elapsed()))
 }
