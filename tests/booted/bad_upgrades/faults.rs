@@ -300,7 +300,8 @@ fn killed_agent() -> Result<()> {
         let command = start(&setup, &update)?;
         machine.wait_for_line(&["machine:", step], 0)?;
         restart_agent(&setup)?;
-        let (succeeded, _) = finish(command)?;
+        let (succeeded, printed) = finish(command)?;
+        ensure!(succeeded || printed.contains("asking the agent"), "slipway upgrade prints {printed}");
         interrupted += usize::from(!succeeded);
     }
     ensure!(interrupted > 0, "the agent was not killed in time");
