@@ -137,8 +137,13 @@ async fn clusters_of_every_release_can_be_changed_and_renewed() {
         let work = tempfile::tempdir().unwrap();
         let cluster = work.path().join("cluster");
         copy(&sample, &cluster);
+        let plan = directory::read_plan(&cluster, &Catalog::shipped().unwrap()).unwrap();
         let (mut machines, mut ports) = (Vec::new(), LabPorts::default());
         for (name, config) in directory::read_configs(&cluster, &signing_key).unwrap() {
+            // The config of a pool has no certificate: each worker creates its own.
+            if plan.pools.iter().any(|pool| pool.name == name) {
+                continue;
+            }
             let machine = FakeMachine::new(&config, sample.parent().unwrap());
             ports.machines.insert(name.to_string(), Arc::clone(&machine).start(&config).await);
             machines.push(machine);

@@ -19,8 +19,11 @@ use libtest_mimic::Trial;
 use serde_json::{Value, json};
 
 /// The commit of each release, and its description of a cluster on one machine.
-const RELEASES: [(&str, &str); 2] =
-    [(FIRST, "builder/src/cluster/single.toml"), (SECOND, "profiles/examples/single.toml")];
+const RELEASES: [(&str, &str); 3] = [
+    (FIRST, "builder/src/cluster/single.toml"),
+    (SECOND, "profiles/examples/single.toml"),
+    ("fa05ca76", "profiles/examples/single.toml"),
+];
 /// Its machines refuse settings that they do not know.
 const FIRST: &str = "35c7354";
 const SECOND: &str = "45bfc02e";

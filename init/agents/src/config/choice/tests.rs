@@ -262,7 +262,7 @@ fn accept(sample: &Path, source: Source, bound_to: Option<Binding>) -> MachineCo
         role: "single".parse().unwrap(),
         macs: vec!["52:54:00:4d:00:10".to_owned()],
         bound_to,
-        now: "2026-12-27T00:00:00Z".parse().unwrap(),
+        now: "2026-12-31T00:00:00Z".parse().unwrap(),
         clock_is_synchronised: true,
     };
     let candidate = Candidate { source, bytes: Ok(fs::read(sample).unwrap()) };
