@@ -20,6 +20,13 @@ pub fn root() -> PathBuf {
     root
 }
 
+/// The store that `slipway` uses.
+pub fn store() -> Result<PathBuf> {
+    let path = |name| std::env::var_os(name).map(PathBuf::from);
+    let cache = path("XDG_CACHE_HOME").or(path("HOME").map(|home| home.join(".cache")));
+    path("SLIPWAY_STORE").or(cache.map(|cache| cache.join("slipway"))).context("finding the store")
+}
+
 /// `uml` or `qemu`.
 pub fn driver() -> String {
     std::env::var("SLIPWAY_DRIVER").unwrap_or_else(|_| "uml".to_owned())

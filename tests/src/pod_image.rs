@@ -66,7 +66,7 @@ impl Layer {
 
 /// The store's directory of a module that a component requires.
 pub fn go_sources(component: &str, module: &str) -> Result<PathBuf> {
-    let go_mod = fs::read_to_string(cli::root().join(format!("profiles/components/{component}/go.mod")))?;
+    let go_mod = fs::read_to_string(cli::root().join(format!("tests/components/{component}/go.mod")))?;
     let version = go_mod.split_whitespace().skip_while(|word| *word != module).nth(1);
     let version = version.with_context(|| format!("{component} does not require {module}"))?;
     Ok(cli::component(component)?.join(format!("../../../go/mod/{module}@{version}")).canonicalize()?)

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
-use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use e2e::cli;
@@ -94,19 +93,18 @@ impl FixedMirror {
 type Files = BTreeMap<String, Vec<u8>>;
 
 fn blob(digest: &str) -> Result<Vec<u8>> {
-    let path = |name| std::env::var_os(name).map(PathBuf::from);
-    let cache = path("XDG_CACHE_HOME").or(path("HOME").map(|home| home.join(".cache")));
-    let store =
-        path("SLIPWAY_STORE").or(cache.map(|cache| cache.join("slipway"))).context("finding the store")?;
-    let blob = store.join("blobs/sha256").join(&digest[..2]).join(digest);
+    let blob = cli::store()?.join("blobs/sha256").join(&digest[..2]).join(digest);
     fs::read(&blob).with_context(|| format!("reading {}", blob.display()))
 }
 
 /// The lock has no dependencies, so the first package of a component depends on all its others.
 fn dependencies(lock: &Lock) -> Result<BTreeMap<String, BTreeSet<String>>> {
     let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let is_used =
-        |name: &str| !name.starts_with("e2e") && !name.ends_with("-arm64") && !name.ends_with("-modules");
+    let is_used = |name: &str| {
+        !cli::root().join("tests/components").join(name).exists()
+            && !name.ends_with("-arm64")
+            && !name.ends_with("-modules")
+    };
     for (name, set) in lock.components.iter().filter(|(name, set)| !set.packages.is_empty() && is_used(name))
     {
         let path = match name.strip_suffix("-packages") {
