@@ -17,7 +17,6 @@ jobs:
         suite:
           - addons
           - bad-upgrades
-          - boot
           - changes
           - clouds
           - cluster

@@ -15,7 +15,6 @@ jobs:
   test:
     uses: ./.github/workflows/xtask.yml
     with:
-      # Begins with all of `cargo xtask check`.
-      arguments: test
+      arguments: test --check
       name: default
       minutes: 150

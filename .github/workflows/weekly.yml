@@ -34,6 +34,7 @@ jobs:
           - arm64
           - arm64-mixed
           - arm64-upgrades
+          - boot
           - cilium
           - kernel-modules
           - kexec
@@ -44,3 +45,10 @@ jobs:
       arguments: test --suite ${{ matrix.suite }}
       name: ${{ matrix.suite }}
       minutes: 240
+
+  fresh:
+    uses: ./.github/workflows/xtask.yml
+    with:
+      arguments: fresh
+      name: fresh
+      minutes: 150

@@ -26,6 +26,7 @@ pub mod metallb;
 pub mod metrics;
 pub mod network_boot;
 pub mod network_plugin;
+pub mod new_user;
 pub mod nodes;
 pub mod outage;
 pub mod pod_image;

@@ -23,9 +23,10 @@ struct Session {
     pages: &'static [&'static str],
 }
 
-const SESSIONS: [Session; 6] = [
+const SESSIONS: [Session; 7] = [
+    Session { name: "a_cache_is_filled_and_used", before: "", pages: &["docs/cache.md"] },
     Session { name: "pools_grow", before: "slipway keys new", pages: &["docs/pools.md", "docs/clouds.md"] },
-    // The suite `install` runs the README.
+    // `cargo xtask fresh` runs the README.
     Session { name: "slipway_works_in_an_empty_directory", before: "", pages: &["docs/install.md"] },
     Session {
         name: "a_cluster_is_operated",

@@ -10,6 +10,7 @@ mod counts;
 mod debian;
 mod demo;
 mod docker_archive;
+mod fresh;
 mod fuzz;
 mod host_tools;
 mod images;
@@ -36,8 +37,10 @@ struct Cli {
 enum Task {
     /// Run format and house checks, lints and unit tests, of Rust and Go
     Check(test::Skips),
-    /// Run the checks and the tests of every commit, or suites of tests/suites.toml
+    /// Run the unit tests and the suite `default`, or suites of tests/suites.toml
     Test(test::Args),
+    /// Run the README's commands as a new user, without any cache of this computer
+    Fresh(fresh::Args),
     /// Build images, boot four machines and send a request to a pod
     Demo(demo::Args),
     /// Make the files of a release: images, archives, a Debian package, checksums, signature and SBOMs
@@ -62,6 +65,7 @@ fn main() -> Result<()> {
     match Cli::parse().task {
         Task::Check(args) => test::only_check(&args),
         Task::Test(args) => test::run(&args),
+        Task::Fresh(args) => fresh::run(&args),
         Task::Demo(args) => demo::run(&args),
         Task::Release(args) => release::run(&args),
         Task::Repro(args) => repro::run(&args).and_then(Counts::finish),

@@ -57,9 +57,9 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// The duration of a command, and the CPU time of all its processes, which depends less on other work on this machine.
 #[derive(Debug, Serialize)]
-struct Seconds {
-    elapsed: f64,
-    cpu: f64,
+pub struct Seconds {
+    pub elapsed: f64,
+    pub cpu: f64,
 }
 
 /// Runs `slipway`. Its output goes to the standard error, because figures go to the standard output.
@@ -68,7 +68,7 @@ fn timed(args: &[&str]) -> Result<Seconds> {
     measure(|| loud(command.stdout(std::io::stderr())))
 }
 
-fn measure(run: impl FnOnce() -> Result<()>) -> Result<Seconds> {
+pub fn measure(run: impl FnOnce() -> Result<()>) -> Result<Seconds> {
     let (start, cpu) = (Instant::now(), children_cpu()?);
     run()?;
     Ok(Seconds { elapsed: start.elapsed().as_secs_f64(), cpu: children_cpu()? - cpu })

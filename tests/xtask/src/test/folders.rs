@@ -59,7 +59,8 @@ mod tests {
     use crate::test::suites::{DEFAULT, FILE, Suites};
 
     /// Debian's essential packages and the README's prerequisites have these.
-    const EVERYWHERE: [&str; 9] = ["bash", "cargo", "cmp", "cp", "grep", "rustc", "setsid", "sh", "tar"];
+    const EVERYWHERE: [&str; 10] =
+        ["bash", "cargo", "chmod", "cmp", "cp", "grep", "rustc", "setsid", "sh", "tar"];
 
     /// The string that follows each `start`.
     fn literals<'a>(text: &'a str, start: &'a str) -> impl Iterator<Item = &'a str> {
