@@ -30,7 +30,7 @@ pub struct CacheArgs {
     cache_digest: Option<String>,
     /// Use only components that this computer has built, and none from a cache
     #[arg(long, global = true, help_heading = HEADING)]
-    no_cache: bool,
+    pub(crate) no_cache: bool,
 }
 
 impl CacheArgs {

@@ -36,6 +36,10 @@ pub fn inputs(context: &Context) -> Result<Digest> {
     if let Some(root) = context.checkout()? {
         key = key.field("checkout", sources::digest_of_checkout(&root)?.as_bytes());
     }
+    // Earlier images may contain programs from a cache.
+    if context.cache.no_cache {
+        key = key.field("no-cache", "");
+    }
     Ok(build::default_keys()?.iter().fold(key, |key, trusted| key.field("key", trusted.text())).finish())
 }
 

@@ -136,3 +136,24 @@ fn an_image_of_a_running_lab_is_kept() {
     let text = scene.boot();
     assert!(scene.image() == built && text.contains("a running lab"), "{text}");
 }
+
+#[test]
+fn an_image_with_cached_components_is_built_again_for_no_cache() {
+    let scene = Scene::new();
+    succeeded(scene.0.run(&["keys", "new", "--no-passphrase"]));
+    succeeded(scene.0.run(&["cache", "fill", "cache", "single", "--store=other"]));
+    let builds_init = |option| {
+        let text = succeeded(scene.0.run(&[
+            "lab",
+            "up",
+            "a",
+            "--topology=single",
+            "--driver=uml",
+            "--no-wait",
+            option,
+        ]));
+        succeeded(scene.0.run(&["lab", "down", "a"]));
+        text.contains("build init")
+    };
+    assert_eq!(["--cache=cache", "--no-cache"].map(builds_init), [false, true]);
+}
