@@ -16,7 +16,6 @@ fn main() -> ExitCode {
     match Path::new(&program).file_name().and_then(OsStr::to_str) {
         Some(name) if name == modules::PROGRAM => return modules::main(&arguments),
         Some(name) if name == agents::pod_address::PROGRAM => return agents::pod_address::main(),
-        Some(name) if name == agents::runc::PROGRAM => return agents::runc::main(),
         Some(name) if agents::power::PROGRAMS.contains(&name) => {
             return agents::power::main(name, &arguments);
         }

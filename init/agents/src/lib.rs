@@ -10,7 +10,6 @@ pub mod disks;
 pub(crate) mod efi;
 pub mod enrol;
 pub mod etcd;
-pub mod failover;
 pub mod firewall;
 pub mod guest;
 pub(crate) mod health;
@@ -34,7 +33,6 @@ pub mod probe;
 pub mod probed;
 pub mod pstore;
 pub(crate) mod restart;
-pub mod runc;
 pub mod service_config;
 pub(crate) mod socket;
 pub mod storage;
@@ -58,7 +56,6 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
         "enrol" => Some(|| Ok(enrol::run()?)),
         "etcd" => Some(|| Ok(etcd::run()?)),
         "etcd-volume" => Some(|| storage::own_disk::run(&[VolumeName::Etcd])),
-        "failover" => Some(|| Ok(failover::run()?)),
         "firewall" => Some(|| firewall::run()),
         "host-name" => Some(|| Ok(host_name::run()?)),
         "initiator" => Some(initiator::run),

@@ -29,8 +29,6 @@ pub const ENROLLED_DISK: &str = "/run/slipway/enrol/disk.json";
 pub const LOGIND: &str = "/run/slipway/logind/socket";
 /// `apid` asks here for the next kernel to be loaded.
 pub const KEXEC_SOCKET: &str = "/run/slipway/kexec/socket";
-/// Exists during a shutdown: the uptime in milliseconds until which containers go on.
-pub const PODS_STOP_AT: &str = "/run/slipway/logind/pods-stop-at";
 /// The kubelet's identity.
 pub const KUBELET_STATE: &str = "/state/kubelet";
 /// The MAC address of the NIC that the machine uses.

@@ -44,10 +44,11 @@ pub struct Kubernetes {
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = false))]
     pub kube_proxy: Included,
-    /// `false` leaves [lost nodes](failover.md) to Kubernetes and its default timeouts, for slow or unreliable links.
+    /// Shortens the timeouts of Kubernetes and MetalLB for lost nodes. Read [the risks](failover.md#shorter-timeouts) first.
+    // `false` is written, because machines of 0.3.0 take a missing key for `true`.
     #[serde(skip_serializing_if = "is_default")]
-    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = false))]
-    pub fast_failover: Included,
+    #[cfg_attr(feature = "schema", schemars(example = true))]
+    pub fast_failover: Option<bool>,
     /// New Nodes get no pods until your [cloud's controller manager](clouds.md#controller-manager-and-volumes) has seen them.
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = true))]

@@ -416,7 +416,7 @@ impl Cluster {
     /// With one node, no other could take over.
     #[must_use]
     pub fn has_fast_failover(&self) -> bool {
-        self.kubernetes.fast_failover.0
+        self.kubernetes.fast_failover == Some(true)
             && (!self.workers.is_empty()
                 || self.machines.iter().filter(|machine| machine.is_node()).count() > 1)
     }

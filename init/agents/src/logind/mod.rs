@@ -3,7 +3,6 @@
 
 mod bus;
 mod lock;
-mod pods;
 mod task;
 
 pub use task::{LogindError, run};

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use zbus::connection::Connection;
 
 use super::lock::Locks;
-use super::{bus, pods};
+use super::bus;
 use node_common::control::CONTROL;
 use node_common::control::client::{ControlError, Line};
 use node_common::control::message::{Answer, Request, ShutdownKind};
@@ -52,14 +52,11 @@ async fn serve() -> Result<(), LogindError> {
     };
     let clients: Vec<Connection> =
         std::mem::take(&mut *clients.lock().unwrap_or_else(PoisonError::into_inner));
-    // Without a kubelet, nothing stops pods in order.
-    let pods = if clients.is_empty() { Vec::new() } else { pods::hold() };
     for client in &clients {
         if let Err(error) = bus::announce_shutdown(client).await {
             tracing::warn!(%error, "announcing the shutdown to a client");
         }
     }
-    let _ = tokio::task::spawn_blocking(move || pods::delete(&pods)).await;
     if kind == ShutdownKind::PowerOff {
         crate::member::sign_off().await;
     }

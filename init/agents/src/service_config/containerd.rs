@@ -9,7 +9,6 @@ use machine_config::registry::{Credentials, HttpUrl, Registries, Registry, Regis
 use super::node::CNI_DIRECTORY;
 use super::overrides::merged;
 use super::{Readers, Rendered};
-use crate::runc;
 
 /// The builder makes the pause image under this name.
 const PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10.2";
@@ -51,7 +50,7 @@ default_runtime_name = "runc"
 runtime_type = "io.containerd.runc.v2"
 
 [plugins."io.containerd.cri.v1.runtime".containerd.runtimes.runc.options]
-BinaryName = "{runc}"
+BinaryName = "/usr/bin/runc"
 SystemdCgroup = false
 
 [plugins."io.containerd.cri.v1.runtime".cni]
@@ -65,9 +64,7 @@ config_path = "{directory}/certs.d"
 
 pub(super) fn render(machine: &MachineConfig, out: &mut Rendered) {
     let registries = &machine.registries;
-    let runc = if machine.cluster.has_fast_failover() { runc::PATH } else { runc::RUNC };
     let mut config = CONFIG
-        .replace("{runc}", runc)
         .replace("{pause}", PAUSE_IMAGE)
         .replace("{cni}", CNI_DIRECTORY)
         .replace("{directory}", DIRECTORY);

@@ -65,15 +65,6 @@ pub(super) fn render(config: &MachineConfig, plane: &ControlPlaneConfig, out: &m
     out.program(config, "kube-apiserver", &apiserver(config));
     out.program(config, "kube-controller-manager", &controller_manager(config));
     out.program(config, "kube-scheduler", &scheduler_flags(config));
-    match config.cluster.has_fast_failover() {
-        true => out.args("failover", &[]),
-        false => out.off("failover"),
-    }
-}
-
-/// Followers ask this often whether the leader has left, and the leader writes to etcd as often. The default is 2 s.
-fn retry_period(config: &MachineConfig) -> Option<&'static str> {
-    (config.cluster.has_fast_failover() && !is_alone(config)).then_some("1s")
 }
 
 /// Leader election and spreading clients need a second control plane.
@@ -243,6 +234,9 @@ fn apiserver(config: &MachineConfig) -> Vec<String> {
         // Makes some clients reconnect, which spreads them over the servers.
         flags.push("--goaway-chance=0.001".to_owned());
     }
+    if cluster.has_fast_failover() {
+        flags.push("--default-unreachable-toleration-seconds=60".to_owned());
+    }
     flags
 }
 
@@ -281,10 +275,9 @@ fn controller_manager(config: &MachineConfig) -> Vec<String> {
     for (pods, suffix) in cluster.pod_subnet.iter().zip(suffixes) {
         flags.push(format!("--node-cidr-mask-size{suffix}={}", cluster.node_prefix_in(pods)));
     }
-    if let Some(period) = retry_period(config) {
-        flags.push(format!("--leader-elect-retry-period={period}"));
-        // The scheduler does that by default.
-        flags.push("--feature-gates=ControllerManagerReleaseLeaderElectionLockOnExit=true".to_owned());
+    if cluster.has_fast_failover() {
+        // A kubelet replaces a dead connection after 15 s. Kubelets without the preset report every 10 s.
+        flags.extend(["--node-monitor-grace-period=20s", "--node-monitor-period=1s"].map(str::to_owned));
     }
     flags
 }
@@ -309,7 +302,7 @@ fn scheduler(config: &MachineConfig) -> Value {
         "apiVersion": "kubescheduler.config.k8s.io/v1",
         "kind": "KubeSchedulerConfiguration",
         "clientConnection": { "kubeconfig": kubernetes("scheduler.conf") },
-        "leaderElection": { "leaderElect": !is_alone(config), "retryPeriod": retry_period(config).unwrap_or("2s") },
+        "leaderElection": { "leaderElect": !is_alone(config) },
         "enableProfiling": false,
         // Saves the memory of followers.
         "delayCacheUntilActive": !is_alone(config),

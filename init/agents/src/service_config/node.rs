@@ -216,6 +216,8 @@ fn kubelet(config: &MachineConfig, node: &Node<'_>) -> Value {
         // PID 1 waits a minute for the kubelet.
         "shutdownGracePeriod": "40s",
         "shutdownGracePeriodCriticalPods": "10s",
+        // The kubelet renews its Lease after a quarter of this time.
+        "nodeLeaseDurationSeconds": if config.cluster.has_fast_failover() { 12 } else { 40 },
         "streamingConnectionIdleTimeout": "5m",
         // PID 1 sets the sysctls; the kubelet refuses to start with wrong ones.
         "protectKernelDefaults": true,

@@ -525,7 +525,7 @@ fn flannel_uses_the_port_of_the_config_and_older_machines_refuse_another_one() {
 }
 
 #[test]
-fn one_key_restores_the_defaults_of_kubernetes() {
+fn only_the_preset_changes_the_timeouts_of_kubernetes() {
     let mut config = config(Part::ControlPlane);
     let mut second = config.cluster.machines[2].clone();
     (second.name, second.address) = ("cp2".parse().unwrap(), IpAddr::from([10, 77, 0, 99]).into());
@@ -533,10 +533,12 @@ fn one_key_restores_the_defaults_of_kubernetes() {
     let all = |config: &MachineConfig| {
         let files = render(config, NodeIdentity::None).files;
         let text: String = files.iter().map(|file| String::from_utf8_lossy(&file.bytes)).collect();
-        ["retry-period=1s", "ReleaseLeaderElectionLockOnExit", crate::runc::PATH]
+        assert!(!text.contains("leader-elect-") && !text.contains("feature-gates"), "{text}");
+        ["node-monitor-grace-period", "toleration-seconds", r#""nodeLeaseDurationSeconds": 12"#]
             .map(|word| text.contains(word))
     };
-    assert_eq!(all(&config), [true; 3]);
-    config.cluster.kubernetes.fast_failover = Included(false);
-    assert_eq!(all(&config), [false; 3]);
+    for setting in [None, Some(false), Some(true)] {
+        config.cluster.kubernetes.fast_failover = setting;
+        assert_eq!(all(&config), [setting == Some(true); 3]);
+    }
 }

@@ -22,5 +22,4 @@ pub use spec::{
 pub use table::{Ready, Table, TableError, Unit, UnitId};
 
 /// Agents that read the machine config when they start, so every new config restarts them.
-pub const CONFIG_READERS: [&str; 6] =
-    ["cluster", "failover", "firewall", "kernel-settings", "network", "pki"];
+pub const CONFIG_READERS: [&str; 5] = ["cluster", "firewall", "kernel-settings", "network", "pki"];

@@ -69,11 +69,6 @@ impl Supervisor {
             {
                 self.execute(&order, now)
             }
-            Request::Do(ref order @ (Order::Restart(ref service) | Order::Reset(ref service)))
-                if service == "kube-controller-manager" && self.is_service(client, "failover") =>
-            {
-                self.execute(order, now)
-            }
             Request::Do(_) => Answer::Refused(format!("only root and {APID} can give this order")),
             Request::LogPipes if self.is_service(client, LOGD) => {
                 self.send_log_pipes(client);

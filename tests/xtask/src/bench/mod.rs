@@ -19,7 +19,6 @@ mod ha;
 mod images;
 mod kubeadm;
 mod mkosi;
-mod nodes;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -39,8 +38,6 @@ enum What {
     Ha(ha::Args),
     /// Compare with Debian machines that kubeadm joins, in the same lab. Needs root
     Kubeadm(kubeadm::Args),
-    /// Count the writes to etcd that the search for lost nodes adds, with simulated workers. Needs root
-    Nodes(nodes::Args),
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -51,7 +48,6 @@ pub fn run(args: &Args) -> Result<()> {
         What::Images(args) => images::run(args),
         What::Ha(args) => ha::run(args),
         What::Kubeadm(args) => kubeadm::run(args),
-        What::Nodes(args) => nodes::run(args),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Publishes the members for the node API and the failover agent, and removes those that have vanished.
+//! Publishes the members for the node API, and removes those that have vanished.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
