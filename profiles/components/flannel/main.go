@@ -111,6 +111,7 @@ func run(parent context.Context, o options) error {
 	health.ready()
 	for _, f := range families {
 		klog.Infof("subnet %s of %s, mtu %d", f.subnet, f.pods, f.mtu)
+		backends.Go(func() { avoidUnreachable(ctx, f) })
 		backends.Go(func() {
 			defer cancel()
 			f.network.Run(ctx)
