@@ -286,6 +286,8 @@ fn scheduler_flags(config: &MachineConfig) -> Vec<String> {
     let conf = kubernetes("scheduler.conf");
     vec![
         format!("--config={}", kubernetes("scheduler.json")),
+        // Also in the file. The program's guard against pauses reads only flags.
+        format!("--leader-elect={}", !is_alone(config)),
         format!("--authentication-kubeconfig={conf}"),
         format!("--authorization-kubeconfig={conf}"),
         format!("--bind-address={}", metrics_address(config)),

@@ -19,9 +19,9 @@ import (
 func main() {
 	multicall.Run(map[string]func() *cobra.Command{
 		"kube-apiserver":          apiserver.NewAPIServerCommand,
-		"kube-controller-manager": controllermanager.NewControllerManagerCommand,
+		"kube-controller-manager": func() *cobra.Command { return endsAfterPause(controllermanager.NewControllerManagerCommand()) },
 		"kube-proxy":              proxy.NewProxyCommand,
-		"kube-scheduler":          func() *cobra.Command { return scheduler.NewSchedulerCommand() },
+		"kube-scheduler":          func() *cobra.Command { return endsAfterPause(scheduler.NewSchedulerCommand()) },
 		"kubelet":                 func() *cobra.Command { return kubelet.NewKubeletCommand(context.Background()) },
 	})
 }
