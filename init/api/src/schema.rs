@@ -127,6 +127,7 @@ fn content(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         | Verb::EtcdRestore => schemas.subschema_for::<reply::Etcd>(),
         Verb::Upgrade | Verb::UpgradeWrite => schemas.subschema_for::<reply::Upgrade>(),
         Verb::UpgradeOffer => schemas.subschema_for::<reply::MissingBlocks>(),
+        Verb::ShutdownState => schemas.subschema_for::<reply::ShutdownState>(),
         Verb::Members => schemas.subschema_for::<reply::Members>(),
         Verb::Sbom => schemas.subschema_for::<Map<String, Value>>(),
         Verb::AuditLog => schemas.subschema_for::<reply::AuditLog>(),

@@ -70,7 +70,7 @@ macro_rules! table {
                 match self {
                     Self::EtcdDefrag | Self::EtcdRecover | Self::EtcdRemove | Self::EtcdSnapshot | Self::EtcdUpload => ETCD_ANSWER_WITHIN,
                     Self::Reboot | Self::UpgradeBoot => KEXEC_WITHIN.saturating_add(ANSWER_WITHIN),
-                    Self::Probe => PROBE_ANSWER_WITHIN,
+                    Self::Probe | Self::ShutdownState => PROBE_ANSWER_WITHIN,
                     Self::WipeDisk => WIPE_ANSWER_WITHIN,
                     Self::UpgradeOffer | Self::UpgradeWrite | Self::UpgradeRollback => UPGRADE_ANSWER_WITHIN,
                     _ => ANSWER_WITHIN,
@@ -122,6 +122,7 @@ table! {
     UpgradeRollback: Post "/v1/upgrade/rollback", Admin, Document, "Reboot into the system before the last upgrade";
     Reboot: Post "/v1/reboot", Admin, Document, "Reboot the machine";
     Shutdown: Post "/v1/shutdown", Admin, Document, "Shut the machine down";
+    ShutdownState: Get "/v1/shutdown/state", Admin, Document, "Follow a shutdown. Poll from before the order: the machine then waits up to a minute at the end, or until an order with `now`";
     ResetMachine: Post "/v1/reset", Admin, Document, "Reboot into the state before the first config";
     Members: Get "/v1/members", Reader, Document, "List the members of pools. Only control planes of a cluster with pools have the list";
     Sbom: Get "/v1/sbom", Reader, Document, "Get the software bill of materials of the running system, as SPDX";

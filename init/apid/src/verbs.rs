@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use node_api::inspect::{AgentRequest, Contents, Probes};
 use node_api::reply::{
     Accepted, Alarm, AuditLog, Boot, Certificates, Config, Disks, ErrorCode, Etcd, Explanation, Lease,
-    Mounts, Network, Processes, Service, Services, Status, Upgrade, Version,
+    Mounts, Network, Processes, Service, Services, ShutdownState, Status, Upgrade, Version,
 };
 use node_api::request::{
     EndRequest, EtcdRemoveRequest, EtcdRestoreRequest, ResetRequest, SignalRequest, WipeRequest,
@@ -110,6 +110,7 @@ impl Api {
             Verb::ResetMachine => self.reset_machine(from_body(body)?, client).await,
             Verb::Reboot => self.shut_down(ShutdownKind::Reboot, body, client).await,
             Verb::Shutdown => self.shut_down(ShutdownKind::PowerOff, body, client).await,
+            Verb::ShutdownState => document(&self.shutdown_state().await?),
             Verb::Members => {
                 self.read_file(|host| std::fs::read(host.path(paths::MEMBERS))).await.map(Bytes::from)
             }
@@ -226,6 +227,18 @@ impl Api {
         let order = Order::Shutdown { kind, reason, now };
         tracing::info!(client = client.name, ?order, "request");
         accepted(self.ask(Request::Do(order)).await?)
+    }
+
+    async fn shutdown_state(&self) -> Result<ShutdownState, ApiError> {
+        let Answer::Shutdown { begun, stopped } = self.ask(Request::ObserveShutdown).await? else {
+            return Err(unexpected());
+        };
+        if !stopped {
+            return Ok(ShutdownState { begun, ..ShutdownState::default() });
+        }
+        blocking(node_sys::power::sync).await?;
+        let pods = self.read_host(|host| host.text(paths::UNFINISHED_PODS)).await?;
+        Ok(ShutdownState { begun, synced: true, killed_pods: pods.lines().map(str::to_owned).collect() })
     }
 
     /// Without the agent, or with a disk that hangs, the machine reboots by its firmware.

@@ -27,6 +27,8 @@ pub const INSTANCE: &str = "/run/slipway/enrol/instance.json";
 pub const ENROLLED_DISK: &str = "/run/slipway/enrol/disk.json";
 /// The D-Bus socket on which the kubelet learns about a shutdown.
 pub const LOGIND: &str = "/run/slipway/logind/socket";
+/// During a shutdown: a line for each pod that still runs or was killed.
+pub const UNFINISHED_PODS: &str = "/run/slipway/logind/unfinished-pods";
 /// `apid` asks here for the next kernel to be loaded.
 pub const KEXEC_SOCKET: &str = "/run/slipway/kexec/socket";
 /// The kubelet's identity.

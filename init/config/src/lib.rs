@@ -29,6 +29,7 @@ pub mod registry;
 pub mod reserved;
 pub mod schema;
 pub mod service;
+pub mod shutdown;
 pub mod snapshot_store;
 pub mod span;
 pub mod system;

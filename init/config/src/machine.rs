@@ -33,7 +33,7 @@ use crate::volumes::Volumes;
 use crate::{is_default, mac};
 
 /// The newest schema that this crate reads.
-pub const SCHEMA: u32 = 5;
+pub const SCHEMA: u32 = 6;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {

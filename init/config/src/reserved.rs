@@ -90,7 +90,11 @@ const RESERVED: [(&str, &str, &str); 33] = [
         "--root-dir port containerRuntimeEndpoint cgroupDriver cgroupRoot enforceNodeAllocatable podLogsDir",
         WIRING,
     ),
-    ("kubelet", "shutdownGracePeriod*", "a machine that shuts down waits only a minute for its pods"),
+    (
+        "kubelet",
+        "shutdownGracePeriodByPodPriority",
+        "use `shutdownGracePeriod` and `shutdownGracePeriodCriticalPods`",
+    ),
     (ANY, "makeIPTablesUtilChains mode", "machines have only nftables"),
     ("kube-proxy", "conntrack", "use `sysctls` in [system]"),
     ("containerd", "plugins/io.containerd.cri.v1.images/registry", "use [[registry]]"),

@@ -60,6 +60,8 @@ const SETTINGS: &[(Needs, &str, &str)] = &[
     (Schema(5), "network", "ipv6"),
     (OnNodes(5), "cluster", "node-prefix more-services"),
     (OnNodes(5), "system", "platform"),
+    // With more than a minute, the kubelet of an older machine would not stop its pods at all.
+    (OnNodes(6), "programs.config.kubelet", "shutdownGracePeriod"),
 ];
 const AUTHORITY: &str = "certificate key trust-bundle";
 /// For tables with names as keys.
@@ -99,7 +101,8 @@ fn later_settings(config: &Table) -> BTreeMap<String, u32> {
 fn search(path: &str, table: &Table, is_node: bool, found: &mut BTreeMap<String, u32>) {
     let rows: Vec<_> = SETTINGS.iter().filter(|(_, table, _)| *table == path).collect();
     // The keys of other tables are as old as the table.
-    for (key, value) in table.iter().filter(|_| !rows.is_empty()) {
+    let leads_to_rows = SETTINGS.iter().any(|(_, table, _)| table.starts_with(path));
+    for (key, value) in table.iter().filter(|_| leads_to_rows) {
         let inner = || if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
         let row = rows.iter().find(|(.., keys)| *keys == ANY || keys.split(' ').any(|known| known == key));
         let schema = match row.map_or(Ignoring, |(needs, ..)| *needs) {
@@ -108,7 +111,7 @@ fn search(path: &str, table: &Table, is_node: bool, found: &mut BTreeMap<String,
             OnNodes(schema) if is_node => Some(schema),
             OnNodes(_) | Ignoring => Some(1),
         };
-        found.extend(schema.map(|schema| (inner(), schema)));
+        found.extend(schema.filter(|_| !rows.is_empty()).map(|schema| (inner(), schema)));
         let tables = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
         tables.iter().filter_map(Value::as_table).for_each(|table| search(&inner(), table, is_node, found));
     }
@@ -126,7 +129,9 @@ mod tests {
             ("cluster.kubernetes.kube-proxy = false\nrole.worker = {}", 2),
             ("cluster.machines = [{}, { extra = [] }]", 3),
             ("network.routes = []\ncluster.kubernetes.vxlan-port = 1\nrole.control-plane = {}", 4),
-            ("cluster.workers = []", crate::machine::SCHEMA),
+            ("cluster.workers = []", 5),
+            ("programs.config.kubelet.maxPods = 9\nrole.worker = {}", 1),
+            ("programs.config.kubelet.shutdownGracePeriod = '5m'\nrole.worker = {}", crate::machine::SCHEMA),
         ] {
             assert_eq!(oldest(&text.parse().unwrap()), schema, "{text}");
         }

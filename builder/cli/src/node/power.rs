@@ -7,6 +7,7 @@ use anyhow::{Result, bail, ensure};
 use fleet::node::ApiRequest;
 use fleet::rollout::reboot::reboot;
 use fleet::rollout::shutdown::Shutdown;
+use fleet::rollout::stopping::Stopped;
 use fleet::rollout::{Failure, Goal, Guard, Report};
 use jiff::SignedDuration;
 use node_api::Verb;
@@ -111,8 +112,7 @@ pub(super) fn run_shutdown(
         return show::json_of(&replies, &fleet.target);
     }
     for (machine, reply) in &replies {
-        let outcome =
-            reply.as_ref().map_or_else(|error| format!("{error:#}"), |_| "has shut down".to_owned());
+        let outcome = reply.as_ref().map_or_else(|error| format!("{error:#}"), Stopped::describe);
         print::line(format_args!("{}: {outcome}", machine.name))?;
     }
     Failed::check(show::failures(&replies), &fleet.target)

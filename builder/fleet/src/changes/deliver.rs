@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use machine_config::{MachineConfig, MachineName};
 use node_api::Verb;
-use node_api::reply::{Accepted, Version};
+use node_api::reply::Version;
 use node_api::request::{EndRequest, ResetRequest};
 use progress::{Amount, Outcome};
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::Cluster;
 use super::behind::behind;
@@ -24,13 +24,11 @@ use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_
 use crate::rollout::configure::{RolledBack, configure, has_already};
 use crate::rollout::fleet::ask;
 use crate::rollout::plan::{Postponed, needed};
+use crate::rollout::stopping::{STOPS_WITHIN, Stopping};
 use crate::rollout::{Failure, Fleet, Goal, Report};
 use crate::{cloud, wait};
 
-/// For a removed machine to stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(180);
 const FIRST_BOOT_TIMEOUT: Duration = Duration::from_mins(10);
-const POLL: Duration = Duration::from_millis(500);
 
 impl Cluster<'_> {
     /// The running machines. Those in `new` may be off, and do not hold others up.
@@ -263,12 +261,9 @@ pub(crate) async fn shut_down(target: &Target, machine: &Machine, reset: bool) -
             EndRequest { reason: Some("removed from the cluster".to_owned()), ..EndRequest::default() };
         ApiRequest::new(Verb::Shutdown).with_body(&request)?
     };
-    let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
-    connection.document::<Accepted>(&request).await?;
-    let deadline = Instant::now() + STOP_TIMEOUT;
-    while Connection::open(target, machine, CONNECT_TIMEOUT).await.is_ok() {
-        ensure!(Instant::now() < deadline, "still running after {} s", STOP_TIMEOUT.as_secs());
-        sleep(POLL).await;
-    }
-    Ok(())
+    let only = Target { machines: vec![machine.clone()], ..target.clone() };
+    let mut stopping = Stopping::new(&only, request)?;
+    stopping.begin(&only).await;
+    stopping.wait(Instant::now() + STOPS_WITHIN).await;
+    stopping.outcome(&machine.name).map(drop)
 }

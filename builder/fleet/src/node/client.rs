@@ -234,6 +234,11 @@ pub(crate) struct Refused {
     why: String,
 }
 
+/// Whether the machine's version lacks the request. Not for requests that name a service.
+pub(crate) fn is_unknown_verb(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Refused>().is_some_and(|refused| refused.status == StatusCode::NOT_FOUND)
+}
+
 /// A machine with an older version refuses requests and settings that it does not know.
 fn explain_refusal(message: &str) -> String {
     const UNKNOWN: [&str; 3] = ["unknown field `", "unknown variant `", "no such path: "];

@@ -22,6 +22,7 @@ pub mod shutdown;
 #[cfg(test)]
 mod simulation;
 mod skew;
+pub mod stopping;
 pub mod systems;
 mod unattended;
 pub mod updates;

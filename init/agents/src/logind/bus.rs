@@ -1,8 +1,8 @@
 //! The part of D-Bus and logind's API (org.freedesktop.login1) that the kubelet uses.
 
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
 
+use machine_config::shutdown::GRACE_MAX;
 use zbus::connection::{Builder, Connection};
 use zbus::object_server::SignalEmitter;
 use zbus::{Guid, OwnedFd, fdo, interface};
@@ -11,8 +11,6 @@ use super::lock::Locks;
 
 const BUS: &str = "/org/freedesktop/DBus";
 const MANAGER: &str = "/org/freedesktop/login1";
-/// PID 1 uses the same limit.
-pub(super) const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The client expects a bus.
 struct Bus;
@@ -41,7 +39,7 @@ impl Manager {
 
     #[zbus(property, name = "InhibitDelayMaxUSec")]
     fn inhibit_delay_max(&self) -> u64 {
-        u64::try_from(SHUTDOWN_DELAY_MAX.as_micros()).unwrap_or(u64::MAX)
+        u64::try_from(GRACE_MAX.as_micros()).unwrap_or(u64::MAX)
     }
 
     #[zbus(signal)]
@@ -85,7 +83,7 @@ mod tests {
             .await
             .unwrap();
         let delay: zbus::OwnedVariant = delay.body().deserialize().unwrap();
-        assert_eq!(u64::try_from(delay).unwrap(), 60_000_000);
+        assert_eq!(u64::try_from(delay).unwrap(), 900_000_000);
         let arguments = ("shutdown", "kubelet", "pods", "delay");
         let interface = Some("org.freedesktop.login1.Manager");
         let answer =

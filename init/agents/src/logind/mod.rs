@@ -2,6 +2,7 @@
 //! systemd-logind's inhibitor locks, over D-Bus.
 
 mod bus;
+mod containers;
 mod lock;
 mod task;
 

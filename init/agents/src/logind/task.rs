@@ -4,20 +4,28 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use machine_config::shutdown;
+use node_api::limits::CONFIG_BYTES_MAX;
 use tokio::net::UnixListener;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 use zbus::connection::Connection;
 
-use super::lock::Locks;
 use super::bus;
+use super::containers::Containers;
+use super::lock::Locks;
 use node_common::control::CONTROL;
 use node_common::control::client::{ControlError, Line};
 use node_common::control::message::{Answer, Request, ShutdownKind};
 use node_common::files::{self, FileError};
 use node_common::notify::Notifier;
-use node_common::paths::LOGIND;
+use node_common::paths::{LOGIND, MACHINE_REDACTED, UNFINISHED_PODS};
+
+const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
 pub enum LogindError {
@@ -52,17 +60,56 @@ async fn serve() -> Result<(), LogindError> {
     };
     let clients: Vec<Connection> =
         std::mem::take(&mut *clients.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut containers = Containers::running(Path::new("/")).unwrap_or_else(|error| {
+        tracing::warn!(%error, "listing the containers");
+        Containers::default()
+    });
+    publish(&containers);
+    pid1.say(&Request::ExtendShutdown(grace().saturating_sub(shutdown::GRACE_DEFAULT)))
+        .map_err(LogindError::Control)?;
     for client in &clients {
         if let Err(error) = bus::announce_shutdown(client).await {
             tracing::warn!(%error, "announcing the shutdown to a client");
         }
     }
-    if kind == ShutdownKind::PowerOff {
-        crate::member::sign_off().await;
+    let mut stopped = pin!(async {
+        if kind == ShutdownKind::PowerOff {
+            crate::member::sign_off().await;
+        }
+        locks.all_released().await;
+    });
+    loop {
+        let is_over = timeout(POLL, &mut stopped).await.is_ok();
+        containers.update();
+        publish(&containers);
+        if is_over {
+            break;
+        }
     }
-    locks.all_released().await;
+    for pod in containers.unfinished() {
+        tracing::warn!(pod, "killed, because it did not stop in time");
+    }
     tracing::info!("all locks are released");
     pid1.say(&Request::ReadyForShutdown).map_err(LogindError::Control)
+}
+
+/// The kubelet keeps to its own limit, so the longest one is safe if the config is unreadable.
+fn grace() -> Duration {
+    let read = || {
+        let text = files::read_text(Path::new(MACHINE_REDACTED), CONFIG_BYTES_MAX as u64).ok()?;
+        let config: toml::Table = text.parse().ok()?;
+        let kubelet = config.get("programs").and_then(|it| it.get("config")?.get("kubelet")?.as_table());
+        kubelet.map_or(Some(shutdown::GRACE_DEFAULT), |kubelet| shutdown::grace(kubelet).ok())
+    };
+    read().unwrap_or(shutdown::GRACE_MAX)
+}
+
+/// The file is always current, because a hurried shutdown kills this agent together with the pods.
+fn publish(containers: &Containers) {
+    let lines = Vec::from_iter(containers.unfinished()).join("\n");
+    if let Err(error) = files::replace(Path::new(UNFINISHED_PODS), lines.as_bytes(), 0o644) {
+        tracing::warn!(%error, "noting the pods that still run");
+    }
 }
 
 fn listen() -> Result<UnixListener, LogindError> {

@@ -11,6 +11,7 @@ use machine_config::link::Traffic;
 use machine_config::machine::BootstrapToken;
 use machine_config::pem::Certificate;
 use machine_config::service::Group;
+use machine_config::shutdown;
 use serde_json::{Value, json};
 
 use super::kubeconfig::{Credentials, kubeconfig};
@@ -213,9 +214,8 @@ fn kubelet(config: &MachineConfig, node: &Node<'_>) -> Value {
         // The image contains no iptables.
         "makeIPTablesUtilChains": false,
         "seccompDefault": true,
-        // PID 1 waits a minute for the kubelet.
-        "shutdownGracePeriod": "40s",
-        "shutdownGracePeriodCriticalPods": "10s",
+        "shutdownGracePeriod": format!("{}s", shutdown::GRACE_DEFAULT.as_secs()),
+        "shutdownGracePeriodCriticalPods": format!("{}s", shutdown::CRITICAL_DEFAULT.as_secs()),
         // The kubelet renews its Lease after a quarter of this time.
         "nodeLeaseDurationSeconds": if config.cluster.has_fast_failover() { 12 } else { 40 },
         "streamingConnectionIdleTimeout": "5m",

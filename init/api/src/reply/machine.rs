@@ -66,6 +66,15 @@ wire! {
         ShuttingDown,
     }
 
+    #[derive(Default, Eq)]
+    pub struct ShutdownState {
+        pub begun: bool,
+        /// All pods and services have ended, and their data is on the disks
+        pub synced: bool,
+        /// `NAMESPACE/NAME` of the pods that did not stop in time. Empty until `synced`
+        pub killed_pods: Vec<String>,
+    }
+
     /// A problem that needs attention
     #[derive(Eq)]
     pub struct Alarm {

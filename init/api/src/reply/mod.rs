@@ -23,7 +23,7 @@ pub use etcd::{Etcd, EtcdMember, EtcdSnapshot};
 pub use event::Event;
 pub use host::{Disk, DiskHealth, Disks, Mount, Mounts, Partition, Process, Processes};
 pub use log::LogLine;
-pub use machine::{Alarm, Cpu, Memory, Pressure, Stage, Status, Version};
+pub use machine::{Alarm, Cpu, Memory, Pressure, ShutdownState, Stage, Status, Version};
 pub use members::{Applicant, Member, MemberState, Members};
 pub use network::{Lease, Link, Network, Route};
 pub use service::{Accepted, Explanation, Service, Services, Stamps, State, Usage};

@@ -247,6 +247,7 @@ impl Pid1 for FakePid1 {
         Ok(match request {
             Request::Services => Answer::Services(vec![service("kubelet")]),
             Request::Stats => Answer::Stats(SupervisorStats { up: Some(5000), ..SupervisorStats::default() }),
+            Request::ObserveShutdown => Answer::Shutdown { begun: false, stopped: false },
             Request::Events { since, most } => {
                 let event = |number| EventRecord {
                     number,

@@ -4,6 +4,7 @@
 //! since boot.
 
 use std::fmt;
+use std::time::Duration;
 
 use machine_config::service::StopSignal;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,11 @@ pub enum Request {
         probe: u64,
         result: ProbeResult,
     },
+    /// From logind, once a shutdown has begun: its pods may take this much longer than usual.
+    ExtendShutdown(Duration),
+    /// From apid, for a client that waits for the end of a shutdown. PID 1 then keeps apid running after all else has
+    /// stopped, until an order with `now`.
+    ObserveShutdown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +126,11 @@ pub enum Answer {
     },
     /// To probed: the result is not needed any more.
     CancelProbe(u64),
+    /// To [`Request::ObserveShutdown`]. `stopped`: only services with `until-end` are left.
+    Shutdown {
+        begun: bool,
+        stopped: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,7 +38,7 @@ use crate::service::core::{Action, Effect, Event, InvocationId, Report, Services
 use crate::service::notice::{self, Notice};
 use crate::service::processes::ServiceProcesses;
 use crate::shutdown::sequence::{CtrlAltDelBurst, ShutdownSequence};
-use crate::shutdown::services::ShutdownInhibitor;
+use crate::shutdown::services::{Observer, ShutdownInhibitor};
 use crate::shutdown::watchdog::Watchdog;
 use crate::token::Token;
 
@@ -75,6 +75,7 @@ pub struct Supervisor {
     pub(crate) watchdog: Watchdog,
     pub(crate) shutdown: Option<ShutdownSequence>,
     pub(crate) inhibitor: ShutdownInhibitor,
+    pub(crate) observer: Observer,
     pub(crate) ctrl_alt_del: CtrlAltDelBurst,
     pub(crate) crashes: Crashes,
     pub(crate) snapshot: Option<SnapshotFile>,
@@ -161,6 +162,7 @@ impl Supervisor {
             watchdog,
             shutdown,
             inhibitor: ShutdownInhibitor::default(),
+            observer: Observer::None,
             ctrl_alt_del: CtrlAltDelBurst::default(),
             crashes,
             snapshot,

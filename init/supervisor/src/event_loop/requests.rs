@@ -90,7 +90,13 @@ impl Supervisor {
                 self.inhibitor.take(client);
                 return None;
             }
-            Request::InhibitShutdown => {
+            Request::ExtendShutdown(by) if is_root || self.is_service(client, LOGIND) => {
+                self.extend_shutdown(by, now);
+                return None;
+            }
+            Request::ObserveShutdown if self.is_service(client, APID) => self.observe_shutdown(now),
+            Request::ObserveShutdown => Answer::Refused(format!("only {APID} can observe a shutdown")),
+            Request::InhibitShutdown | Request::ExtendShutdown(_) => {
                 Answer::Refused(format!("only root and {LOGIND} can delay a shutdown"))
             }
             Request::ReadyForShutdown => {

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
+use machine_config::shutdown::GRACE_MAX;
 use node_common::control::message::ShutdownKind;
 use node_common::monotonic::Monotonic;
 use serde::{Deserialize, Serialize};
 
-const TOTAL: Duration = Duration::from_secs(240);
+const TOTAL: Duration = Duration::from_secs(300);
 const TOTAL_AFTER_CRASH: Duration = Duration::from_secs(30);
 /// From the end of the total time to the reset by the watchdog.
 const WATCHDOG_MARGIN: Duration = Duration::from_secs(60);
@@ -27,6 +28,8 @@ pub enum Phase {
     Stop,
     /// All processes that are left are killed.
     Kill,
+    /// If a client observes the shutdown, apid syncs the disks and tells it.
+    Report,
     /// Services with `until-end` stop: apid, probed, and logd after its last write.
     StopLast,
     Unmount,
@@ -35,10 +38,11 @@ pub enum Phase {
 }
 
 impl Phase {
-    const ALL: [Phase; 7] = [
+    const ALL: [Phase; 8] = [
         Phase::Announce,
         Phase::Stop,
         Phase::Kill,
+        Phase::Report,
         Phase::StopLast,
         Phase::Unmount,
         Phase::Sync,
@@ -51,11 +55,11 @@ impl Phase {
             (Phase::Stop, _) => 180,
             (Phase::Kill, _) | (Phase::StopLast, Trigger::Request) => 5,
             (Phase::StopLast, Trigger::Crash) => 2,
-            (Phase::Unmount, Trigger::Request) => 60,
+            (Phase::Report | Phase::Unmount, Trigger::Request) => 60,
             (Phase::Unmount, Trigger::Crash) => 12,
             (Phase::Sync, Trigger::Request) => 30,
             (Phase::Sync, Trigger::Crash) => 10,
-            (Phase::Reboot, _) => 0,
+            (Phase::Report, Trigger::Crash) | (Phase::Reboot, _) => 0,
         };
         Duration::from_secs(seconds)
     }
@@ -86,6 +90,7 @@ pub struct ShutdownSequence {
     phase: Phase,
     end_of_phase: Monotonic,
     end: Monotonic,
+    is_extended: bool,
 }
 
 impl ShutdownSequence {
@@ -95,7 +100,8 @@ impl ShutdownSequence {
             Trigger::Request => (TOTAL, Phase::Announce),
             Trigger::Crash => (TOTAL_AFTER_CRASH, Phase::Kill),
         };
-        let mut sequence = Self { kind, trigger, phase, end_of_phase: now, end: now.after(total) };
+        let mut sequence =
+            Self { kind, trigger, phase, end_of_phase: now, end: now.after(total), is_extended: false };
         sequence.enter(phase, now);
         sequence
     }
@@ -142,6 +148,14 @@ impl ShutdownSequence {
                 true
             }
             None => false,
+        }
+    }
+
+    /// Gives pods more time, without taking it from later phases.
+    pub fn extend(&mut self, by: Duration) {
+        if self.phase == Phase::Announce && !std::mem::replace(&mut self.is_extended, true) {
+            let by = by.min(GRACE_MAX);
+            (self.end_of_phase, self.end) = (self.end_of_phase.after(by), self.end.after(by));
         }
     }
 
@@ -208,7 +222,16 @@ mod tests {
         assert_eq!((sequence.phase(), sequence.kind()), (Phase::Kill, ShutdownKind::Reboot));
         assert!(sequence.advance(true, at(6)));
         assert!(!sequence.hurry(at(7)));
-        assert_eq!(sequence.phase(), Phase::StopLast);
+        assert_eq!(sequence.phase(), Phase::Report);
+    }
+
+    #[test]
+    fn pods_get_more_time_once_and_within_a_limit() {
+        let mut sequence = ShutdownSequence::begin(ShutdownKind::Reboot, Trigger::Request, at(0));
+        (0..2).for_each(|_| sequence.extend(Duration::MAX));
+        assert_eq!((sequence.deadline(), sequence.watchdog_expires()), (Some(at(960)), at(1260)));
+        assert!(sequence.advance(false, at(960)));
+        assert_eq!(sequence.deadline(), Some(at(1040)));
     }
 
     #[test]

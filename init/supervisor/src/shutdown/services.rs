@@ -1,5 +1,7 @@
 //! The part of a shutdown in which services still run: announce, stop, kill.
 
+use std::time::Duration;
+
 use node_common::cgroup;
 use node_common::console::Subject;
 use node_common::control::message::{Answer, ShutdownKind};
@@ -11,6 +13,8 @@ use crate::event_loop::Supervisor;
 use crate::service::core::StopScope;
 
 const REASON: &str = "the machine shuts down";
+/// A client that has not asked for this long has left.
+const OBSERVED_FOR: Duration = Duration::from_secs(30);
 
 /// A client that delays the shutdown until it is ready: logind, for the kubelet.
 #[derive(Debug, Default)]
@@ -29,7 +33,31 @@ impl ShutdownInhibitor {
     }
 }
 
+/// A client of the node API that waits for the end of a shutdown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Observer {
+    #[default]
+    None,
+    Asked(Monotonic),
+    /// It has asked after all services had stopped, so apid syncs the disks.
+    Syncing,
+}
+
 impl Supervisor {
+    pub(crate) fn observe_shutdown(&mut self, now: Monotonic) -> Answer {
+        let phase = self.shutdown.as_ref().map(ShutdownSequence::phase);
+        let stopped = phase >= Some(Phase::Report);
+        self.observer = if stopped { Observer::Syncing } else { Observer::Asked(now) };
+        Answer::Shutdown { begun: phase.is_some(), stopped }
+    }
+
+    pub(crate) fn extend_shutdown(&mut self, by: Duration, now: Monotonic) {
+        if let Some(sequence) = &mut self.shutdown {
+            sequence.extend(by);
+            self.watchdog.expire_at(sequence.watchdog_expires(), now);
+        }
+    }
+
     /// For buttons and signals. Another press has no effect, but a burst hurries the shutdown.
     pub(crate) fn shutdown_by_hand(&mut self, kind: ShutdownKind, reason: &str, now: Monotonic) {
         let is_burst = self.ctrl_alt_del.press(now);
@@ -40,6 +68,9 @@ impl Supervisor {
 
     /// Gives services no more time to stop. Returns whether they had any left.
     pub(crate) fn hurry_shutdown(&mut self, now: Monotonic) -> bool {
+        if self.observer == Observer::Syncing {
+            self.observer = Observer::None;
+        }
         self.shutdown.as_mut().is_some_and(|sequence| sequence.hurry(now))
     }
 
@@ -81,6 +112,11 @@ impl Supervisor {
                     self.services.all_stopped()
                 }
                 Phase::Kill => self.kill_the_rest(kind, now),
+                Phase::Report => match self.observer {
+                    Observer::None => true,
+                    Observer::Asked(at) => now.since(at) > OBSERVED_FOR,
+                    Observer::Syncing => false,
+                },
                 Phase::StopLast => {
                     let effects = self.services.shut_down(kind, StopScope::All, REASON, now);
                     self.perform(effects, now);

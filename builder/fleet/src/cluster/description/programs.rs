@@ -86,6 +86,9 @@ pub(super) fn check(plan: &Description, errors: &mut Diagnostics<'_>) -> Program
             programs.config.insert(program.to_owned(), fields.clone());
         }
     }
+    if let Err((field, problem)) = machine_config::shutdown::grace(&config.kubelet) {
+        errors.add(&format!("config.kubelet.{field}"), problem);
+    }
     let addresses = pod_addresses(plan.network.pods.first, plan.network.node_prefix);
     if config.kubelet.get("maxPods").and_then(Value::as_integer) > Some(addresses.into()) {
         errors.add("config.kubelet.maxPods", format!("each node has addresses for {addresses} pods"));
