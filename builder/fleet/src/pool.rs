@@ -71,6 +71,7 @@ pub async fn remove(
     name: &str,
     is_forced: bool,
 ) -> Result<()> {
+    fleet.check_permission(Verb::Shutdown)?;
     let stop = async {
         let Ok(machine) = fleet.target.find(name) else { return Ok(()) };
         if let Err(error) = ask::<Version>(&fleet.target, machine, Verb::Version).await {

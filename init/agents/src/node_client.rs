@@ -30,11 +30,7 @@ struct Cluster {
     server: String,
 }
 
-pub(crate) fn request<T: DeserializeOwned>(
-    method: &'static str,
-    path: &str,
-    within: Duration,
-) -> Result<T, String> {
+pub(crate) fn request<T: DeserializeOwned>(path: &str, within: Duration) -> Result<T, String> {
     let kubeconfig = files::read(&Path::new(paths::KUBERNETES).join("node.conf"), KUBECONFIG_BYTES_MAX);
     let Kubeconfig { clusters: [NamedCluster { cluster }] } =
         serde_json::from_slice(&kubeconfig.map_err(text)?).map_err(text)?;
@@ -43,7 +39,7 @@ pub(crate) fn request<T: DeserializeOwned>(
     let spec = ProbeSpec::parse(&words).map_err(text)?;
     let (sender, receiver) = mpsc::channel();
     // Resolving a name has no timeout of its own.
-    thread::Builder::new().spawn(move || drop(sender.send(probe::fetch(method, &spec)))).map_err(text)?;
+    thread::Builder::new().spawn(move || drop(sender.send(probe::fetch("GET", &spec)))).map_err(text)?;
     let body = receiver.recv_timeout(within).map_err(|_| "no answer in time")?;
     serde_json::from_slice(&body.map_err(text)?).map_err(text)
 }

@@ -128,7 +128,10 @@ pub(super) fn run_reboot(args: &RebootArgs, context: &Context) -> Result<()> {
     let shortest =
         args.up_for.map_or(Duration::ZERO, |hours| Duration::from_secs_f64(hours.clamp(0.0, 1e6) * 3600.0));
     let names: BTreeSet<String> = runtime.block_on(async {
-        fleet.check_api().await;
+        if !args.dry_run {
+            fleet.check_permission(Verb::Reboot)?;
+        }
+        fleet.require_api(args.end.force.guard()).await?;
         let machines = fleet.observe(None).await?;
         let is_due = |uptime: Option<Duration>| uptime.is_none_or(|uptime| uptime >= shortest);
         anyhow::Ok(

@@ -48,7 +48,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     );
     for machine in &selected.load()?.machines {
         let version = runtime.block_on(async {
-            fleet.check_api().await;
+            fleet.require_api(args.force.guard()).await?;
             fleet.change_one(machine, args.force.guard(), upgrade::roll_back(&fleet, machine)).await
         });
         let version = version.with_context(|| format!("rolling back {}", machine.name))?;

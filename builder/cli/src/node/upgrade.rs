@@ -53,6 +53,10 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     }
     let bundles = args.bundles.iter().map(|path| Bundle::open(path)).collect::<Result<Vec<_>>>()?;
     if args.target.is_all() {
+        ensure!(
+            args.force.guard() == Guard::Quorum,
+            "--force is only for single machines: name them with --node"
+        );
         return upgrade_all::run(bundles, args, args.target.target()?, context);
     }
     let selected = args.target.target()?;
@@ -90,7 +94,7 @@ async fn check(upgrade: MachineUpgrade<'_>) -> Result<String> {
 }
 
 async fn upgrade(fleet: &mut Fleet, machine: &Machine, bundle: &Bundle, guard: Guard) -> Result<String> {
-    fleet.check_api().await;
+    fleet.require_api(guard).await?;
     let upgrade = MachineUpgrade { fleet, machine, bundle };
     Ok(format!("runs version {}", fleet.change_one(machine, guard, upgrade.run()).await?.to))
 }

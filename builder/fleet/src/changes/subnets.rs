@@ -42,11 +42,18 @@ impl Cluster<'_> {
             dual_stack::restore(&self.fleet(&[])?).await?;
         }
         self.apply(configs).await?;
-        let fleet = self.fleet(&[])?;
-        let Some(api) = fleet.api.as_ref().filter(|_| !self.lacks_api.get()) else {
+        let mut fleet = self.fleet(&[])?;
+        if self.lacks_api.get() {
+            // The new configs may have repaired it.
+            fleet.check_api().await;
+        }
+        let Some(api) = &fleet.api else {
+            // An earlier run may have stopped before step 3. Only a cluster that has not booted yet has no Nodes.
+            let answering = self.answering().await?;
             ensure!(
-                !converts,
-                "step 3 needs the Kubernetes API: when it answers, run slipway cluster apply again"
+                !converts && self.control_planes().iter().all(|plane| !answering.contains(plane)),
+                "the machines have their configs, but giving Nodes IPv6 needs the Kubernetes API: when it answers, run \
+                 slipway cluster apply again"
             );
             self.around
                 .progress

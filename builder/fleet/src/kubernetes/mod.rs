@@ -122,6 +122,10 @@ impl Kubernetes {
         Self { next: next.map(Box::new), ..self }
     }
 
+    pub(crate) fn is_moving(&self) -> bool {
+        self.next.is_some()
+    }
+
     fn at(self, site: &Site) -> Result<Self, OutsideLab> {
         Ok(Self { address: site.kubernetes(self.address)?, ..self })
     }

@@ -86,6 +86,7 @@ objects! {
 
     pub struct LeaseSpec {
         pub holder_identity: Option<String>,
+        pub lease_duration_seconds: u64,
         pub renew_time: Option<String>,
     }
 

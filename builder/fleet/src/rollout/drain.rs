@@ -63,11 +63,14 @@ async fn drain_within(api: &Kubernetes, node: &str, limit: Duration, poll: Durat
     while !pods.is_empty() {
         let (mut waiting, mut spare) = (Vec::new(), BTreeMap::new());
         for pod in pods {
-            if started.elapsed() < SIBLING_TIMEOUT && !take_spare(api, &pod, &mut spare).await {
-                waiting.push(format!("{}: no other pod of its kind is ready", pod.name));
-                continue;
-            }
-            waiting.extend(evict(api, &pod).await?.map(|why| format!("{}: {why}", pod.name)));
+            let why = match take_spare(api, &pod, &mut spare).await {
+                Err(error) => Some(format!("{error:#}")),
+                Ok(false) if started.elapsed() < SIBLING_TIMEOUT => {
+                    Some("no other pod of its kind is ready".to_owned())
+                }
+                Ok(_) => evict(api, &pod).await?,
+            };
+            waiting.extend(why.map(|why| format!("{}: {why}", pod.name)));
         }
         if started.elapsed() > limit {
             let minutes = limit.as_secs() / 60;
@@ -100,15 +103,17 @@ pub(super) async fn movable_pods(api: &Kubernetes, node: &str) -> Result<Vec<Str
 }
 
 /// Whether another pod serves when this one is evicted, or none is to be expected. Most workloads have no disruption budget.
-async fn take_spare(api: &Kubernetes, pod: &Pod, spare: &mut BTreeMap<String, u64>) -> bool {
-    let Some(owner) = pod.serves_for.as_ref().filter(|_| !pod.is_stopping) else { return true };
+async fn take_spare(api: &Kubernetes, pod: &Pod, spare: &mut BTreeMap<String, u64>) -> Result<bool> {
+    let Some(owner) = pod.serves_for.as_ref().filter(|_| !pod.is_stopping) else { return Ok(true) };
     if !spare.contains_key(owner) {
-        // The owner may be gone.
-        let Ok(Workload { spec, status, .. }) = api.read_once(owner).await else { return true };
+        let Workload { spec, status, .. } = match api.get_once(owner).await {
+            Err(error) if error.has_status(StatusCode::NOT_FOUND) => return Ok(true),
+            found => serde_json::from_value(found?).with_context(|| format!("reading {owner}"))?,
+        };
         let has_several = spec.replicas.is_some_and(|replicas| replicas > 1);
         spare.insert(owner.clone(), if has_several { status.ready_replicas.saturating_sub(1) } else { 1 });
     }
-    spare.get_mut(owner).is_some_and(|count| count.checked_sub(1).map(|left| *count = left).is_some())
+    Ok(spare.get_mut(owner).is_some_and(|count| count.checked_sub(1).map(|left| *count = left).is_some()))
 }
 
 /// Returns why the pod still runs. Fails if it cannot be evicted.
@@ -221,9 +226,24 @@ mod tests {
             };
             let mut spare = BTreeMap::new();
             assert_eq!(
-                [take_spare(&api, &pod, &mut spare).await, take_spare(&api, &pod, &mut spare).await],
+                [take_spare(&api, &pod, &mut spare).await, take_spare(&api, &pod, &mut spare).await]
+                    .map(Result::unwrap),
                 expected
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pod_stays_while_its_replicas_are_unknown() {
+        for (status, expected) in [(500, "etcd is slow"), (404, "still stopping")] {
+            let mut web = pod("web", json!({ "ownerReferences": [{ "kind": "ReplicaSet", "name": "web" }] }));
+            web["status"] = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
+            let api = fake::api(move |request| match request.line.contains("replicasets") {
+                true => Reply::refused(status, "etcd is slow"),
+                false => Reply::ok(json!({ "items": [web] })),
+            });
+            let error = drain_within(&api, "w1", Duration::ZERO, QUICK).await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
         }
     }
 

@@ -10,13 +10,14 @@ use std::{fs, slice};
 use anyhow::{Context as _, Result, bail, ensure};
 use images::profile::Roles;
 use machine_config::Part;
-use node_api::Verb;
 use node_api::reply::Etcd;
+use node_api::{Role, Verb};
 use progress::{Amount, Outcome, Progress};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 use trust::enrolment::KeyPair;
+use trust::pki::CertInfo;
 
 use super::engine::{self, Failure, Report, World};
 use super::lock::{self, Lock};
@@ -31,8 +32,6 @@ use crate::recovery::snapshot;
 
 /// A single API server may restart in this time.
 const API_TIMEOUT: Duration = Duration::from_secs(60);
-/// For the lock, while the endpoint changes.
-const MOVING_TIMEOUT: Duration = Duration::from_secs(5);
 /// For the machines of an interrupted upgrade: as long as a trial.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// For the machines of another interrupted rollout.
@@ -171,6 +170,44 @@ impl Fleet {
             self.progress.note(&format!("{WITHOUT_API}: asking the Kubernetes API: {error:#}"));
             self.api = None;
         }
+    }
+
+    /// Like [`Self::check_api`], before reboots. They go on without the API only if there is something to repair.
+    pub async fn require_api(&mut self, guard: Guard) -> Result<()> {
+        let has_kubeconfig = self.api.is_some();
+        self.check_api().await;
+        if !has_kubeconfig || self.api.is_some() || guard == Guard::Off {
+            return Ok(());
+        }
+        let machines = self.observe(None).await?;
+        let is_down = |part: &Part| {
+            let mut own = machines.iter().filter(|machine| machine.parts.contains(part)).peekable();
+            own.peek().is_some() && !own.any(|machine| machine.serving.contains(part))
+        };
+        ensure!(
+            [Part::Etcd, Part::ControlPlane, Part::Lb].iter().any(is_down),
+            "the Kubernetes API runs, but this command cannot take the lock or drain nodes through it, so nothing was \
+             changed. Add --force to go on without both"
+        );
+        Ok(())
+    }
+
+    /// Fails if machines would refuse a request, before anything is drained or stopped for it.
+    pub fn check_permission(&self, verb: Verb) -> Result<()> {
+        let Some(identity) = self.target.tls.client_auth_cert_resolver.resolve(&[], &[]) else {
+            return Ok(());
+        };
+        let own =
+            CertInfo::from_der(identity.end_entity_cert()?).context("reading the client's certificate")?;
+        let role = Role::of_organizations(own.organizations.iter().map(String::as_str));
+        ensure!(
+            role.is_some_and(|role| role.may(verb)),
+            "nothing was changed: this needs the role {}, and {} is {}",
+            verb.route().role,
+            own.common_name,
+            role.map_or("without a role", Role::as_str)
+        );
+        Ok(())
     }
 
     pub async fn observe(&self, names: Option<&BTreeSet<String>>) -> Result<Vec<Machine>> {
@@ -420,10 +457,6 @@ impl<D, F: AsyncFn(&node::Machine) -> Result<D, Failure>> World for Running<'_, 
 
     async fn record(&self, group: &[String]) -> Result<()> {
         match self.lock {
-            // While no endpoint answers, other operators cannot take the lock either.
-            Some(lock) if self.fleet.moving.is_some() => {
-                timeout(MOVING_TIMEOUT, lock.record(group)).await.unwrap_or(Ok(()))
-            }
             Some(lock) => lock.record(group).await,
             None => Ok(()),
         }

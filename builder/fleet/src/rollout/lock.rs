@@ -3,6 +3,7 @@
 //! The Lease ends when it has not been renewed for a minute. The machines stay in it, so that the next upgrade waits for
 //! them.
 
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
@@ -11,7 +12,7 @@ use jiff::Timestamp;
 use progress::{Amount, Outcome, Progress};
 use serde_json::json;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::interrupt;
 use crate::kubernetes::objects::Lease;
@@ -24,6 +25,9 @@ pub(crate) const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-syst
 /// The annotation with the machines, with commas between them.
 const MACHINES: &str = "slipway-machines";
 pub(crate) const LIFETIME: Duration = Duration::from_secs(60);
+/// While the endpoint changes, neither the old nor the new one may answer for some minutes.
+const MOVING_LIFETIME: Duration = Duration::from_mins(10);
+const MOVING_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Lock {
@@ -40,7 +44,7 @@ impl Lock {
         progress: &Progress,
         upgrade: impl AsyncFnOnce(&Self, &[String]) -> Result<T>,
     ) -> Result<T> {
-        let lease = Holder { api: api.clone(), operator, lifetime: LIFETIME };
+        let lease = Holder::new(api, operator, LIFETIME);
         let (lock, interrupted) = Self::take(lease, progress).await?;
         let outcome = interrupt::catch(upgrade(&lock, &interrupted)).await;
         if let Err(error) = lock.release(outcome.is_none()).await {
@@ -65,7 +69,7 @@ impl Lock {
 
     /// Fails while another operator changes the cluster. For commands that stop the API, and so cannot hold the lock.
     pub async fn check(api: &Kubernetes, operator: String, progress: &Progress) -> Result<()> {
-        let lease = Holder { api: api.clone(), operator, lifetime: LIFETIME };
+        let lease = Holder::new(api, operator, LIFETIME);
         lease.wait_for_holder(progress).await.map(drop).context("checking the lock of the cluster")
     }
 
@@ -75,9 +79,14 @@ impl Lock {
         as_former.update(Some(&self.lease.operator), None).await.context("locking the restored cluster")
     }
 
-    /// Records the machines that change next. Fails if another operator has the lock.
+    /// Records the machines that change next. Fails unless this operator is known to have the lock.
     pub async fn record(&self, machines: &[String]) -> Result<()> {
-        self.lease.update(Some(&self.lease.operator), Some(machines)).await
+        let mut writing = std::pin::pin!(self.lease.update(Some(&self.lease.operator), Some(machines)));
+        match timeout(MOVING_TIMEOUT, &mut writing).await {
+            Ok(outcome) => outcome,
+            Err(_) if self.lease.api.is_moving() && self.lease.is_valid() => Ok(()),
+            Err(_) => writing.await,
+        }
     }
 
     async fn release(mut self, is_interrupted: bool) -> Result<()> {
@@ -106,9 +115,28 @@ struct Holder {
     api: Kubernetes,
     operator: String,
     lifetime: Duration,
+    /// The start of the last write that the API has confirmed.
+    renewed: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Holder {
+    fn new(api: &Kubernetes, operator: String, lifetime: Duration) -> Self {
+        Self { api: api.clone(), operator, lifetime, renewed: Arc::default() }
+    }
+
+    /// How long others must wait after a renewal.
+    fn duration(&self) -> Duration {
+        if self.api.is_moving() { MOVING_LIFETIME } else { self.lifetime }
+    }
+
+    /// Half of the time is left for the next step.
+    fn is_valid(&self) -> bool {
+        self.renewed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some_and(|at| at.elapsed() < self.duration() / 2)
+    }
+
     /// Returns the Lease as it was before.
     async fn take(&self, progress: &Progress) -> Result<Lease> {
         create(&self.api).await?;
@@ -124,6 +152,8 @@ impl Holder {
     async fn wait_for_holder(&self, progress: &Progress) -> Result<Lease> {
         let (started, first) = (Instant::now(), self.read().await?);
         let Some(other) = self.other_holder(&first) else { return Ok(first) };
+        let expires_after =
+            Duration::from_secs(first.spec.lease_duration_seconds).clamp(self.lifetime, MOVING_LIFETIME);
         let task = progress.task("wait", &format!("for the lock of {other}"), Amount::Unknown);
         loop {
             sleep(self.lifetime / 60).await;
@@ -131,7 +161,7 @@ impl Holder {
             if self.other_holder(&lease).is_some() && lease.spec != first.spec {
                 bail!(self.refusal(&lease));
             }
-            if self.other_holder(&lease).is_none() || started.elapsed() > self.lifetime {
+            if self.other_holder(&lease).is_none() || started.elapsed() > expires_after {
                 task.finish(Outcome::Done(String::new()));
                 return Ok(lease);
             }
@@ -161,17 +191,20 @@ impl Holder {
             "metadata": { "resourceVersion": lease.metadata.resource_version },
             "spec": {
                 "holderIdentity": holder,
-                "leaseDurationSeconds": self.lifetime.as_secs(),
+                "leaseDurationSeconds": self.duration().as_secs(),
                 "renewTime": format!("{:.6}", Timestamp::now()),
             },
         });
         if let Some(machines) = machines {
             patch["metadata"]["annotations"] = json!({ MACHINES: machines.join(",") });
         }
+        let started = Instant::now();
         match self.api.merge(PATH, &patch).await {
-            Err(error) if error.has_status(StatusCode::CONFLICT) => Ok(false),
-            outcome => Ok(outcome.map(|_| true)?),
-        }
+            Err(error) if error.has_status(StatusCode::CONFLICT) => return Ok(false),
+            outcome => outcome?,
+        };
+        *self.renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(started);
+        Ok(true)
     }
 
     fn other_holder<'a>(&self, lease: &'a Lease) -> Option<&'a str> {
@@ -225,7 +258,7 @@ mod tests {
     /// Locks end after 600 ms without a renewal.
     async fn take(api: &Kubernetes, operator: &str) -> Result<(Lock, Vec<String>)> {
         let lifetime = Duration::from_millis(600);
-        let lease = Holder { api: api.clone(), operator: operator.to_owned(), lifetime };
+        let lease = Holder::new(api, operator.to_owned(), lifetime);
         Lock::take(lease, &Progress::silent()).await
     }
 
@@ -242,6 +275,21 @@ mod tests {
         assert_eq!(interrupted, ["w1"]);
         lock.release(false).await.unwrap();
         assert_eq!(take(&api, "ann@laptop").await.unwrap().1, [""; 0]);
+    }
+
+    #[tokio::test]
+    async fn while_the_endpoint_moves_a_lock_without_answers_counts_only_as_long_as_others_wait() {
+        let api = api(Arc::default());
+        let (mut lock, _) = take(&api.clone().or(Some(api.clone())), "ann@laptop").await.unwrap();
+        lock.renewal.shutdown().await;
+        let away = fake::api(|_| Reply::busy());
+        lock.lease.api = away.clone().or(Some(away));
+        let (recorded, taken) =
+            tokio::join!(lock.record(&[]), timeout(MOVING_TIMEOUT, take(&api, "bob@office")));
+        assert!(recorded.is_ok() && taken.is_err(), "{recorded:?}, {taken:?}");
+        *lock.lease.renewed.lock().unwrap() = Instant::now().checked_sub(MOVING_LIFETIME);
+        tokio::time::pause();
+        assert!(timeout(MOVING_TIMEOUT * 2, lock.record(&[])).await.is_err());
     }
 
     #[tokio::test]

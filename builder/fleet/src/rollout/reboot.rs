@@ -27,6 +27,7 @@ pub(super) async fn reboot_after(
     machine: &Machine,
     end: &EndRequest,
 ) -> Result<Duration> {
+    fleet.check_permission(Verb::Reboot)?;
     let started = Instant::now();
     let request = ApiRequest::new(Verb::Reboot).with_body(end)?;
     let boot = async {

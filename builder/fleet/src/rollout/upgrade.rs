@@ -79,6 +79,7 @@ impl MachineUpgrade<'_> {
     /// Like [`Self::run`]. `other` begins when this machine has its update.
     pub(super) async fn run_beside(&self, other: impl Future) -> Result<Upgraded> {
         let Self { fleet, machine, bundle } = self;
+        fleet.check_permission(Verb::UpgradeBoot)?;
         let (started, version) = (Instant::now(), &bundle.header().version);
         let from = self.stage().await?;
         let booted = || wait(fleet, machine, |found| outcome(found, version));
@@ -123,6 +124,7 @@ impl MachineUpgrade<'_> {
 
 /// Moves the machine's work to others, and reboots into the system before the last upgrade. Returns its version.
 pub async fn roll_back(fleet: &Fleet, machine: &Machine) -> Result<String> {
+    fleet.check_permission(Verb::UpgradeRollback)?;
     let before: Upgrade = ask(&fleet.target, machine, Verb::Upgrade).await?;
     let boot = async { ask::<Accepted>(&fleet.target, machine, Verb::UpgradeRollback).await.map(drop) };
     let needs_node = is_node_ready(fleet, machine).await;

@@ -242,8 +242,12 @@ fn learner(arguments: &[String]) -> Vec<String> {
     arguments.iter().filter_map(local).collect()
 }
 
+/// After an error, etcd reports the cause. Without data, this machine would remove its member or found a cluster.
 fn has_data(directory: &Path) -> bool {
-    fs::read_dir(directory.join("member/wal")).is_ok_and(|mut entries| entries.next().is_some())
+    match fs::read_dir(directory.join("member/wal")) {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+    }
 }
 
 /// The arguments that the decision depends on.
@@ -354,5 +358,6 @@ mod tests {
         assert!(!has_data(directory.path()), "an empty log is no data");
         fs::write(log.join("0.wal"), "").unwrap();
         assert!(has_data(directory.path()));
+        assert!(has_data(Path::new("/dev/null")), "an unreadable log may be data");
     }
 }

@@ -60,6 +60,6 @@ fn check_ready(machine: &str) -> Outcome<()> {
 }
 
 fn get<T: DeserializeOwned>(path: &str) -> Outcome<T> {
-    let outcome = node_client::request("GET", path, ANSWER_WITHIN);
+    let outcome = node_client::request(path, ANSWER_WITHIN);
     outcome.map_err(|error| format!("asking the Kubernetes API about the Node: {error}"))
 }

@@ -120,10 +120,14 @@ pub fn run() -> Result<(), StorageError> {
 
 /// Fails if the machine's disks cannot follow the config `next`.
 pub(crate) fn check_change(now: &MachineConfig, next: &MachineConfig) -> Result<(), String> {
-    if next.system.disk_encryption.is_none() && Path::new(paths::DISK_SECRET).exists() {
+    if next.system.disk_encryption.is_none()
+        && Path::new(paths::DISK_SECRET)
+            .try_exists()
+            .map_err(|error| format!("looking for the key of the disks: {error}"))?
+    {
         return Err("the machine cannot decrypt its disks: keep `disk-encryption`".to_owned());
     }
-    if next.mirror.is_none() && SystemDisks::load().is_ok_and(|disks| disks.paths().count() > 1) {
+    if next.mirror.is_none() && SystemDisks::load().map_err(|error| error.to_string())?.paths().count() > 1 {
         return Err("to give up `mirror`, boot the machine with one disk first".to_owned());
     }
     own_disk::check_change(&now.volumes, &next.volumes)
