@@ -46,7 +46,7 @@ func joinAll(ctx context.Context, o options, backends *sync.WaitGroup) ([]family
 	}
 	var subnets []string
 	known := sync.OnceValue(func() (err error) {
-		subnets, err = waitForPodCIDRs(ctx, o.kubeconfig, o.nodeName)
+		subnets, err = waitForPodCIDRs(ctx, o.kubeconfig, o.nodeName, o.cniConfig)
 		return err
 	})
 	// Started early: a manager takes a second to list the nodes.

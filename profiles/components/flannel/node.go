@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
@@ -12,7 +14,7 @@ import (
 )
 
 // waitForPodCIDRs waits until the node exists and the controller manager has given it its subnets.
-func waitForPodCIDRs(ctx context.Context, kubeconfig, name string) ([]string, error) {
+func waitForPodCIDRs(ctx context.Context, kubeconfig, name, cniConfig string) ([]string, error) {
 	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("reading %s: %w", kubeconfig, err)
@@ -27,7 +29,14 @@ func waitForPodCIDRs(ctx context.Context, kubeconfig, name string) ([]string, er
 	defer tick.Stop()
 	for said := ""; ; {
 		why := ""
-		switch node, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{}); {
+		node, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) || err == nil && node.Spec.PodCIDR == "" {
+			// A new Node may get another subnet, for example after a restore. No pod must start in the old one.
+			if err := os.Remove(cniConfig); err != nil && !os.IsNotExist(err) {
+				return nil, err
+			}
+		}
+		switch {
 		case err != nil:
 			why = err.Error()
 		case node.Spec.PodCIDR == "":

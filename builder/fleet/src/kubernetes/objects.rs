@@ -1,6 +1,7 @@
 //! The fields of Kubernetes' objects that commands read. The API leaves out fields with their zero value.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use jiff::Timestamp;
@@ -98,10 +99,15 @@ objects! {
 
     pub struct PodSpec {
         pub node_name: Option<String>,
+        pub host_network: bool,
+        pub priority: i64,
+        pub termination_grace_period_seconds: u64,
     }
 
     pub struct PodStatus {
         pub phase: String,
+        #[serde(rename = "podIP")]
+        pub pod_ip: Option<IpAddr>,
         pub reason: String,
         pub message: String,
         pub conditions: Vec<Condition>,
@@ -148,6 +154,26 @@ objects! {
         pub ready: u64,
         pub succeeded: u64,
         pub conditions: Vec<Condition>,
+    }
+}
+
+impl Pod {
+    /// With its namespace.
+    pub fn name(&self) -> String {
+        format!("{}/{}", self.metadata.namespace, self.metadata.name)
+    }
+
+    pub fn path(&self) -> String {
+        format!("/api/v1/namespaces/{}/pods/{}", self.metadata.namespace, self.metadata.name)
+    }
+
+    /// Empty until it is scheduled.
+    pub fn node(&self) -> &str {
+        self.spec.node_name.as_deref().unwrap_or_default()
+    }
+
+    pub fn is_static(&self) -> bool {
+        self.metadata.annotations.contains_key("kubernetes.io/config.mirror")
     }
 }
 

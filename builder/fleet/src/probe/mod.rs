@@ -100,7 +100,7 @@ async fn whole_cluster(target: &Target, answering: impl Iterator<Item = &Machine
     Ok(cluster)
 }
 
-async fn run(target: &Target, machine: &Machine, checks: Vec<Check>) -> Result<Vec<ProbeResult>> {
+pub(crate) async fn run(target: &Target, machine: &Machine, checks: Vec<Check>) -> Result<Vec<ProbeResult>> {
     let (mut connection, mut results) =
         (Connection::open(target, machine, CONNECT_TIMEOUT).await?, Vec::new());
     for checks in checks.chunks(CHECKS_MAX) {

@@ -1,22 +1,19 @@
 //! Restores a snapshot on a throwaway cluster, and reads all its objects.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use ipnet::IpNet;
 use machine_config::Part;
+use machine_config::encryption::EncryptionKeys;
 use machine_config::families::{Dual, Family, Ip as _, nth_address};
 use node_api::Verb;
-use node_api::reply::Accepted;
 use progress::{Amount, Outcome};
 use serde::{Deserialize, Serialize};
 
-use super::Recovery;
-use super::world::World as _;
+use super::{Backup, Recovery};
 use crate::cluster::Plan;
 use crate::kubernetes::Kubernetes;
-use crate::node::ApiRequest;
 
 /// They would change the objects before they are read, or start pods.
 const WRITERS: [&str; 4] = ["kubelet", "kube-scheduler", "kube-controller-manager", "cluster"];
@@ -101,17 +98,15 @@ domain = "{domain}"
 
 impl Recovery<'_> {
     /// Only for the cluster of [`description`], because it stops the controllers.
-    pub async fn drill(&self, snapshot: &Path) -> Result<Contents> {
+    pub async fn drill(&self, backup: Backup, keys: &EncryptionKeys) -> Result<Contents> {
+        let checked = self.check(backup, Some(keys)).await?;
         let api = self.fleet.api.as_ref().context("the lab has no Kubernetes API")?;
         let planes = self.fleet.with_parts(&[Part::ControlPlane]);
         for service in WRITERS {
-            for (_, reply) in
-                self.world.send::<Accepted>(&planes, &ApiRequest::for_service(Verb::Stop, service)).await
-            {
-                reply.with_context(|| format!("stopping {service}"))?;
-            }
+            self.order(&planes, Verb::Stop, service).await?;
         }
-        self.replace_data(snapshot).await?;
+        self.upload(&checked.backup).await?;
+        self.replace_data().await?;
         let task = self.fleet.progress.task("read", "all objects", Amount::Unknown);
         let hint =
             "the API server cannot read the snapshot: is it of this cluster, and not of a newer Kubernetes?";

@@ -2,8 +2,11 @@
 //!
 //! The engine of rollouts changes one member at a time to keep the quorum. A recovery has none to keep, and changes all at once.
 
+mod answers;
+mod backup;
+mod bolt;
 pub mod drill;
-mod keys;
+mod pods;
 mod restore;
 #[cfg(test)]
 mod simulation;
@@ -17,7 +20,7 @@ use anyhow::{Context as _, Result, ensure};
 use machine_config::Part;
 use node_api::Verb;
 use node_api::health::{STEADY_FOR, Streak};
-use node_api::reply::{Accepted, Service};
+use node_api::reply::{Accepted, Service, State};
 use progress::Task;
 use tokio::time::Instant;
 
@@ -26,14 +29,19 @@ use crate::rollout::Fleet;
 use crate::wait;
 use world::{Running, World};
 
+pub use backup::{Backup, keys_in};
+pub use restore::{Checked, Restored};
 pub use survivor::Survivor;
 
 /// For etcd or an API server to start with the new data.
 const READY_WITHIN: Duration = Duration::from_secs(300);
+const ORDER_WITHIN: Duration = Duration::from_secs(10);
 const API_SERVER: &str = "kube-apiserver";
 /// A kubelet creates its Node only when it starts, and flannel writes the address of its tunnel only then. The new data
 /// may have neither.
-const NODE_SERVICES: [&str; 2] = ["kubelet", "flannel"];
+const NODE_SERVICES: [&str; 2] = [FLANNEL, KUBELET];
+const FLANNEL: &str = "flannel";
+const KUBELET: &str = "kubelet";
 
 #[derive(Debug)]
 pub struct Recovery<'a, W = Running<'a>> {
@@ -79,6 +87,34 @@ impl<W: World> Recovery<'_, W> {
         })
         .await?;
         self.world.read_secrets().await.context("reading the Secrets")
+    }
+
+    /// Starts or stops a service on all machines of `target`.
+    async fn order(&self, target: &Target, verb: Verb, service: &str) -> Result<()> {
+        let request = ApiRequest::for_service(verb, service);
+        wait::until(ORDER_WITHIN, async || {
+            for (machine, reply) in self.world.send::<Accepted>(target, &request).await {
+                reply.with_context(|| format!("{service} on {}", machine.name))?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until a service is in one of these states on all machines of `target`.
+    async fn reaches(&self, target: &Target, service: &str, states: &[State]) -> Result<()> {
+        let request = ApiRequest::for_service(Verb::Service, service);
+        wait::until(READY_WITHIN, async || {
+            for (Machine { name, .. }, reply) in self.world.send::<Service>(target, &request).await {
+                let state = reply.with_context(|| format!("asking {name}"))?.state;
+                ensure!(
+                    states.contains(&state),
+                    "waiting for {service} on {name}: see slipway explain {service}"
+                );
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Restarts a service, and returns the machines that did so. Those that are off need no restart.

@@ -1,15 +1,17 @@
 //! Restores on three simulated machines, with lost requests, lost replies and broken programs.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
 use node_api::Verb;
+use node_api::reply::Etcd;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::world::World;
-use super::{API_SERVER, Recovery};
+use super::{API_SERVER, Backup, Recovery};
 use crate::node::fan_out::Reply;
 use crate::node::{ApiRequest, Machine, Target};
 use crate::rollout::Fleet;
@@ -26,10 +28,17 @@ enum Defect {
     /// Each reading of an API server is good, but it starts again and again.
     CrashLoop,
     UnreadableSecrets,
+    SilentPods,
 }
 
-const DEFECTS: [Defect; 5] =
-    [Defect::MissingKey, Defect::OldData, Defect::NoQuorum, Defect::CrashLoop, Defect::UnreadableSecrets];
+const DEFECTS: [Defect; 6] = [
+    Defect::MissingKey,
+    Defect::OldData,
+    Defect::NoQuorum,
+    Defect::CrashLoop,
+    Defect::UnreadableSecrets,
+    Defect::SilentPods,
+];
 
 #[derive(Debug, Default)]
 struct Member {
@@ -38,6 +47,7 @@ struct Member {
     api_starts: u32,
     /// Its API server has started after the last restore.
     has_new_cache: bool,
+    stopped: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -63,7 +73,8 @@ impl Simulated {
         let all_have_snapshot = members.iter().all(|member| member.has_snapshot);
         let member = &mut members[number];
         match verb {
-            Verb::Etcd => {}
+            Verb::Etcd | Verb::Version => {}
+            Verb::Processes => return json!({ "processes": [] }),
             Verb::EtcdUpload => member.has_snapshot = true,
             Verb::EtcdRestore => {
                 assert!(all_have_snapshot && !has(Defect::MissingKey), "data is replaced too early");
@@ -77,14 +88,17 @@ impl Simulated {
                 return json!({ "machine": "", "cluster": "", "role": "", "serial": 1, "source": "", "issued": "",
                     "expires": "", "text": text });
             }
-            Verb::Restart => {
+            Verb::Restart | Verb::Start | Verb::Stop => {
+                member.stopped.remove(service);
+                member.stopped.extend((verb == Verb::Stop).then(|| service.to_owned()));
                 member.has_new_cache |= service == API_SERVER;
                 return json!({ "changes": true, "next_event": 0 });
             }
             Verb::Service => {
                 member.api_starts += u32::from(has(Defect::CrashLoop));
+                let state = if member.stopped.contains(service) { "off" } else { "ready" };
                 return json!({ "name": service, "description": "", "wanted": true, "held": false, "milestone": true,
-                    "state": "ready", "since_ms": 0, "starts": member.api_starts, "failures": 0, "could_not_ask": 0,
+                    "state": state, "since_ms": 0, "starts": member.api_starts, "failures": 0, "could_not_ask": 0,
                     "stamps": {} });
             }
             other => panic!("{other:?}"),
@@ -97,7 +111,8 @@ impl Simulated {
 
     fn is_restored(&self) -> bool {
         let members = self.members.borrow();
-        members.iter().all(|member| member.restores > 0) && members.iter().any(|member| member.has_new_cache)
+        members.iter().all(|member| member.restores > 0 && member.stopped.is_empty())
+            && members.iter().any(|member| member.has_new_cache)
     }
 }
 
@@ -114,8 +129,13 @@ impl World for Simulated {
         target.machines.iter().map(reply).collect()
     }
 
-    async fn upload(&self, _: &Path, machine: &Machine) -> Result<()> {
-        self.exchange(machine, Verb::EtcdUpload, "").map(drop)
+    async fn upload(&self, _: &Path, machine: &Machine) -> Result<Etcd> {
+        Ok(serde_json::from_value(self.exchange(machine, Verb::EtcdUpload, "")?)?)
+    }
+
+    async fn pods_answer(&self, _: &Target) -> Result<()> {
+        ensure!(self.defect != Some(Defect::SilentPods), "no pod answers");
+        Ok(())
     }
 
     async fn read_secrets(&self) -> Result<()> {
@@ -132,8 +152,11 @@ fn fleet() -> Fleet {
 
 #[tokio::test(start_paused = true)]
 async fn a_restore_succeeds_only_if_the_cluster_works_and_can_always_be_repeated() {
-    let (fleet, snapshot) = (fleet(), tempfile::NamedTempFile::new().unwrap());
-    std::fs::write(&snapshot, b"\x2a\x40k8s:enc:secretbox:v1:key1:").unwrap();
+    let fleet = fleet();
+    let restore = async |recovery: &Recovery<'_, Simulated>| {
+        let backup = Backup { secrets: [(1, Vec::new())].into(), ..Backup::default() };
+        recovery.restore(&recovery.check(backup, None).await?).await
+    };
     let mut successes = 0;
     for seed in 0..SEEDS {
         let mut random = fastrand::Rng::with_seed(seed);
@@ -141,12 +164,12 @@ async fn a_restore_succeeds_only_if_the_cluster_works_and_can_always_be_repeated
         let world =
             Simulated { members: RefCell::default(), random: random.into(), loses_messages: true, defect };
         let mut recovery = Recovery { fleet: &fleet, world };
-        if recovery.restore(snapshot.path()).await.is_ok() {
+        if restore(&recovery).await.is_ok() {
             assert!(defect.is_none() && recovery.world.is_restored(), "seed {seed}: {:?}", recovery.world);
             successes += 1;
         }
         (recovery.world.loses_messages, recovery.world.defect) = (false, None);
-        recovery.restore(snapshot.path()).await.unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
+        restore(&recovery).await.unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
         assert!(recovery.world.is_restored(), "seed {seed}");
     }
     assert!((SEEDS / 10..SEEDS / 2).contains(&successes), "{successes}");

@@ -21,7 +21,8 @@ pub trait World {
         target: &Target,
         request: &ApiRequest,
     ) -> impl Future<Output = Vec<Reply<T>>>;
-    fn upload(&self, snapshot: &Path, machine: &Machine) -> impl Future<Output = Result<()>>;
+    fn upload(&self, snapshot: &Path, machine: &Machine) -> impl Future<Output = Result<Etcd>>;
+    fn pods_answer(&self, nodes: &Target) -> impl Future<Output = Result<()>>;
     fn read_secrets(&self) -> impl Future<Output = Result<()>>;
 }
 
@@ -41,12 +42,16 @@ impl World for Running<'_> {
         fan_out::send(target, request, self.connect_timeout).all().await
     }
 
-    async fn upload(&self, snapshot: &Path, machine: &Machine) -> Result<()> {
+    async fn upload(&self, snapshot: &Path, machine: &Machine) -> Result<Etcd> {
         let file = File::open(snapshot)?;
         let length = file.metadata()?.len();
         let task = self.fleet.progress.task("upload", &machine.name, Amount::Bytes(length));
         let mut connection = Connection::open(&self.fleet.target, machine, self.connect_timeout).await?;
-        connection.upload::<Etcd>(Verb::EtcdUpload, Upload::new(file, length, Some(task))).await.map(drop)
+        connection.upload::<Etcd>(Verb::EtcdUpload, Upload::new(file, length, Some(task))).await
+    }
+
+    async fn pods_answer(&self, nodes: &Target) -> Result<()> {
+        super::answers::wait(self.fleet, nodes).await
     }
 
     async fn read_secrets(&self) -> Result<()> {

@@ -117,7 +117,8 @@ impl<'a> Rollback<'a> {
         let restore = async |lock: &Lock, _: &[String]| {
             unchanged().await?;
             self.check_machines(report).await?;
-            Recovery::new(fleet, CONNECT_TIMEOUT).restore(path).await?;
+            let recovery = Recovery::new(fleet, CONNECT_TIMEOUT);
+            recovery.restore(&recovery.check(crate::recovery::Backup::read(path)?, None).await?).await?;
             lock.take_back(&taken.operator).await
         };
         Lock::hold(api, fleet.operator.clone(), &fleet.progress, restore).await

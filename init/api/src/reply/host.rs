@@ -16,6 +16,9 @@ wire! {
         pub state: String,
         /// Absent for kernel threads
         pub service: Option<String>,
+        /// UID of its pod. Absent on machines with an older version
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub pod: Option<String>,
         pub threads: u32,
         /// Including shared pages
         pub resident_bytes: u64,

@@ -36,6 +36,7 @@ pub fn parse(texts: Texts<'_>) -> Option<Process> {
         user: number_of(texts.status, "Uid")?.try_into().ok()?,
         state: field(3)?.to_owned(),
         service: cgroup::service(texts.cgroup).map(str::to_owned),
+        pod: pod(texts.cgroup).map(str::to_owned),
         threads: field(20)?.parse().ok()?,
         resident_bytes: number(24)?.saturating_mul(PAGE_BYTES),
         cpu_ms: ms(number(14)?.saturating_add(number(15)?)),
@@ -43,6 +44,10 @@ pub fn parse(texts: Texts<'_>) -> Option<Process> {
         name: name.to_owned(),
         command: command(texts.cmdline),
     })
+}
+
+fn pod(cgroup: &str) -> Option<&str> {
+    cgroup.strip_prefix("0::/kubepods/")?.split('/').find_map(|part| part.strip_prefix("pod"))
 }
 
 fn command(bytes: &[u8]) -> String {

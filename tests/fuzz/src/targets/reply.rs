@@ -146,6 +146,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         user: 0,
         state: "S".to_owned(),
         service: Some(text()),
+        pod: None,
         threads: 1,
         resident_bytes: 9,
         cpu_ms: 1,

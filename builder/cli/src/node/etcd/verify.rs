@@ -8,7 +8,7 @@ use fleet::cluster::directory;
 use fleet::kubernetes::Kubernetes;
 use fleet::node::{CONNECT_TIMEOUT, Target};
 use fleet::recovery::snapshot;
-use fleet::recovery::{Recovery, drill};
+use fleet::recovery::{Backup, Recovery, drill};
 use fleet::rollout::Fleet;
 use serde_json::json;
 
@@ -30,10 +30,11 @@ pub struct Args {
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let mib = u32::try_from(snapshot::open(&args.file)?.metadata()?.len() >> 20)?;
     let catalog = context.catalog()?;
+    let (backup, keys) = (Backup::read(&args.file)?, directory::read_secrets(&args.cluster)?.encryption_key);
     let lab = Throwaway {
         description: drill::description(&directory::read_plan(&args.cluster, &catalog)?)?,
         // With CAs of its own, the lab and the real cluster could not talk to each other.
-        keys: directory::read_secrets(&args.cluster)?.encryption_key,
+        keys: keys.clone(),
         // The API server holds all objects in its caches.
         more_mib: mib.saturating_mul(4),
     };
@@ -48,7 +49,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             new: BTreeSet::new(),
             progress: context.progress.clone(),
         };
-        runtime()?.block_on(Recovery::new(&fleet, CONNECT_TIMEOUT).drill(&args.file))
+        runtime()?.block_on(Recovery::new(&fleet, CONNECT_TIMEOUT).drill(backup, &keys))
     })?;
     if context.json {
         return print::line(json!(contents));
