@@ -125,7 +125,9 @@ fn content(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         | Verb::EtcdUpload
         | Verb::EtcdRecover
         | Verb::EtcdRestore => schemas.subschema_for::<reply::Etcd>(),
-        Verb::Upgrade | Verb::UpgradeWrite => schemas.subschema_for::<reply::Upgrade>(),
+        Verb::Upgrade | Verb::UpgradePrevious | Verb::UpgradeWrite => {
+            schemas.subschema_for::<reply::Upgrade>()
+        }
         Verb::UpgradeOffer => schemas.subschema_for::<reply::MissingBlocks>(),
         Verb::ShutdownState => schemas.subschema_for::<reply::ShutdownState>(),
         Verb::Members => schemas.subschema_for::<reply::Members>(),

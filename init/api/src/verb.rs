@@ -72,7 +72,7 @@ macro_rules! table {
                     Self::Reboot | Self::UpgradeBoot => KEXEC_WITHIN.saturating_add(ANSWER_WITHIN),
                     Self::Probe | Self::ShutdownState => PROBE_ANSWER_WITHIN,
                     Self::WipeDisk => WIPE_ANSWER_WITHIN,
-                    Self::UpgradeOffer | Self::UpgradeWrite | Self::UpgradeRollback => UPGRADE_ANSWER_WITHIN,
+                    Self::UpgradeOffer | Self::UpgradeWrite | Self::UpgradePrevious | Self::UpgradeRollback => UPGRADE_ANSWER_WITHIN,
                     _ => ANSWER_WITHIN,
                 }
             }
@@ -119,6 +119,7 @@ table! {
     UpgradeOffer: Post "/v1/upgrade/offer", Admin, Document, "Check an update, and list the blocks that the machine lacks";
     UpgradeWrite: Post "/v1/upgrade/write", Admin, Document, "Write an offered update beside the running system";
     UpgradeBoot: Post "/v1/upgrade/boot", Admin, Document, "Reboot into the written update";
+    UpgradePrevious: Get "/v1/upgrade/previous", Admin, Document, "Check that the system before the last upgrade could boot";
     UpgradeRollback: Post "/v1/upgrade/rollback", Admin, Document, "Reboot into the system before the last upgrade";
     Reboot: Post "/v1/reboot", Admin, Document, "Reboot the machine";
     Shutdown: Post "/v1/shutdown", Admin, Document, "Shut the machine down";

@@ -105,6 +105,7 @@ impl Api {
                 Ok(reply)
             }
             Verb::Upgrade => document(&self.update.ask::<Upgrade>(&UpgradeRequest::Status).await?),
+            Verb::UpgradePrevious => document(&self.update.ask::<Upgrade>(&UpgradeRequest::Previous).await?),
             Verb::UpgradeBoot => self.boot_other(&UpgradeRequest::Boot, client).await,
             Verb::UpgradeRollback => self.boot_other(&UpgradeRequest::Rollback, client).await,
             Verb::ResetMachine => self.reset_machine(from_body(body)?, client).await,

@@ -19,4 +19,6 @@ pub enum UpgradeRequest {
     Boot,
     /// Makes the next boot use the system before the last upgrade.
     Rollback,
+    /// Only the checks of a rollback.
+    Previous,
 }

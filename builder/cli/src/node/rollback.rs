@@ -19,6 +19,7 @@ use crate::Context;
 const NAMES_MAX: usize = 10;
 
 #[derive(Debug, clap::Args)]
+#[command(after_help = "With --all, --force neither drains machines nor waits until they are healthy.")]
 pub struct Args {
     /// Only print the order of the machines, and what would be lost, with --all
     #[arg(long)]
@@ -39,7 +40,6 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let (selected, runtime) = (args.target.target()?, runtime()?);
     let mut fleet = selected.fleet(context)?;
     if args.target.is_all() {
-        runtime.block_on(fleet.check_api());
         return all(args, &fleet, context);
     }
     ensure!(
@@ -48,6 +48,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     );
     for machine in &selected.load()?.machines {
         let version = runtime.block_on(async {
+            fleet.check_permission(node_api::Verb::UpgradeRollback)?;
+            upgrade::check_rollback(&fleet, machine).await?;
             fleet.require_api(args.force.guard()).await?;
             fleet.change_one(machine, args.force.guard(), upgrade::roll_back(&fleet, machine)).await
         });
@@ -59,7 +61,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
 
 fn all(args: &Args, fleet: &Fleet, context: &Context) -> Result<()> {
     let (directory, runtime) = (args.target.target()?.directory()?, runtime()?);
-    let rollback = runtime.block_on(Rollback::plan(fleet, &directory, args.snapshot.as_deref()))?;
+    let rollback =
+        runtime.block_on(Rollback::plan(fleet, &directory, args.snapshot.as_deref(), args.force.guard()))?;
     if let Some((_, time)) = &rollback.restore {
         let mut loss = format!(
             "Kubernetes goes back by a minor version, with its snapshot of {time:.0}. All later changes of its objects are \
@@ -83,7 +86,7 @@ fn all(args: &Args, fleet: &Fleet, context: &Context) -> Result<()> {
         report(fleet.target.find(name)?, &format!("runs version {version}"), context)?;
     }
     outcome?;
-    let restored = rollback.restore.as_ref().map(|(path, _)| path);
+    let restored = rollback.restore.as_ref().map(|(checked, _)| &checked.backup.path);
     match (context.json, restored) {
         (true, _) => print::line(json!({ "rolled-back": done.done.len(), "restored": restored })),
         (false, Some(path)) => print::line(format_args!("restored {}", path.display())),

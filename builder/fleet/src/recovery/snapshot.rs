@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -22,6 +22,14 @@ const CHECKSUM_BYTES: u64 = 32;
 pub const LATEST: &str = "latest";
 /// In a cluster's directory, for the snapshots that commands take by themselves.
 pub const DIRECTORY: &str = "snapshots";
+
+pub(crate) fn make_directory(cluster: &Path) -> Result<PathBuf> {
+    let directory = cluster.join(DIRECTORY);
+    // A cluster's directory may be in git, and snapshots have all objects.
+    let made = fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(".gitignore"), "*\n"));
+    made.with_context(|| format!("creating {}", directory.display()))?;
+    Ok(directory)
+}
 
 /// Replaces `path` by a new snapshot, or by the `stored` one. Returns the member that has sent it, and its length.
 pub async fn save(

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, slice};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use images::profile::Roles;
@@ -254,7 +254,7 @@ impl Fleet {
             return engine::run(&world, goal, &self.progress, report).await;
         };
         let locked = async |lock: &Lock, interrupted: &[String]| {
-            self.recover(api, interrupted, goal).await?;
+            self.recover(interrupted, goal).await?;
             first.await?;
             let world = Running { fleet: self, lock: Some(lock), change };
             engine::run(&world, goal, &self.progress, report).await
@@ -319,7 +319,7 @@ impl Fleet {
     }
 
     /// Waits for the machines of an interrupted rollout, and lets Nodes have pods again that it has drained.
-    async fn recover(&self, api: &Kubernetes, interrupted: &[String], goal: &Goal) -> Result<()> {
+    async fn recover(&self, interrupted: &[String], goal: &Goal) -> Result<()> {
         let names: BTreeSet<String> = interrupted.iter().cloned().collect();
         let patience = if matches!(goal, Goal::Systems(..)) { TRIAL_TIMEOUT } else { RECOVERY_TIMEOUT };
         let (started, mut task) = (Instant::now(), None);
@@ -336,6 +336,12 @@ impl Fleet {
         if let Some(task) = task {
             task.finish(Outcome::Done(String::new()));
         }
+        self.uncordon_left().await
+    }
+
+    /// Lets healthy Nodes have pods again that an earlier rollout has drained.
+    pub(super) async fn uncordon_left(&self) -> Result<()> {
+        let Some(api) = self.lock_api() else { return Ok(()) };
         for node in drain::left_cordoned(api).await? {
             let machines = self.observe(Some(&[node.clone()].into())).await?;
             if machines.iter().any(|machine| machine.system.is_ok()) {
@@ -396,11 +402,7 @@ impl Fleet {
 
     /// Replaces a file in the cluster's `directory` by a new snapshot, and returns its path.
     pub async fn save_snapshot(&self, directory: &Path, name: &str) -> Result<PathBuf> {
-        let directory = directory.join(snapshot::DIRECTORY);
-        // A cluster's directory may be in git, and snapshots have all objects.
-        let prepared =
-            fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(".gitignore"), "*\n"));
-        prepared.with_context(|| format!("creating {}", directory.display()))?;
+        let directory = snapshot::make_directory(directory)?;
         let (members, path) = (self.with_parts(&[Part::Etcd]), directory.join(name));
         let saved = snapshot::save((&members, CONNECT_TIMEOUT), None, &path, &self.progress).await;
         saved.context("saving a snapshot of etcd")?;

@@ -1,6 +1,10 @@
 //! What the last upgrade of all machines has changed. It is in the lock's Lease, so that any operator can take it back.
+//! The cluster's directory has a copy, for an upgrade that breaks the API.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use jiff::Timestamp;
@@ -12,11 +16,14 @@ use serde_json::json;
 use super::lock;
 use super::machine::{Machine, System};
 use super::systems::{self, Systems};
+use crate::cluster::private_file::{self, Readers};
 use crate::kubernetes::Kubernetes;
 use crate::kubernetes::objects::Lease;
 use crate::recovery::snapshot;
 
 const ANNOTATION: &str = "slipway-last-upgrade";
+/// Beside the snapshots.
+const COPY: &str = "last-upgrade.json";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
@@ -28,6 +35,9 @@ pub struct LastUpgrade {
     /// Also if it had begun without a record, and so has no snapshot.
     pub raises_kubernetes: bool,
     pub raises_etcd: bool,
+    /// Only in the copy: a rollback has begun to restore the snapshot, which replaces the Lease.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_restoring: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +65,28 @@ impl LastUpgrade {
     pub(super) async fn write(&self, api: &Kubernetes) -> Result<()> {
         let patch = json!({ "metadata": { "annotations": { ANNOTATION: serde_json::to_string(self)? } } });
         api.merge(lock::PATH, &patch).await.map(drop).context("recording the upgrade")
+    }
+
+    pub(super) fn read_copy(cluster: &Path) -> Result<Self> {
+        let path = cluster.join(snapshot::DIRECTORY).join(COPY);
+        let reading = || format!("reading {}", path.display());
+        match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            bytes => serde_json::from_slice(&bytes.with_context(reading)?).with_context(reading),
+        }
+    }
+
+    pub(super) fn write_copy(&self, cluster: &Path) -> Result<()> {
+        private_file::write(
+            &snapshot::make_directory(cluster)?.join(COPY),
+            &serde_json::to_vec(self)?,
+            Readers::Owner,
+        )
+    }
+
+    /// The record with which a repeated rollback has nothing to restore.
+    pub(super) fn restored(&self) -> Self {
+        Self { snapshot: None, raises_kubernetes: false, is_restoring: false, ..self.clone() }
     }
 
     /// The record for an upgrade that begins or continues, and whether it needs a new snapshot. Pure.

@@ -120,11 +120,15 @@ impl Updates {
         let (mut next, needs_snapshot) = LastUpgrade::read(api).await?.next(machines, &self.systems);
         if needs_snapshot {
             // The snapshot contains this record. So after its restore, a repeated rollback has nothing to do.
-            LastUpgrade { snapshot: None, raises_kubernetes: false, ..next.clone() }.write(api).await?;
+            next.restored().write(api).await?;
             let time = Timestamp::now();
             let path = fleet.save_snapshot(directory, &Snapshot::name(time)).await?;
             let fingerprint = snapshot::fingerprint(&path)?;
             next.snapshot = Some(Snapshot { time, operator: fleet.operator.clone(), fingerprint });
+        }
+        // The credentials of an unattended job may be on a read-only mount.
+        if let Err(error) = next.write_copy(directory) {
+            tracing::warn!("a rollback of all machines will need the Kubernetes API: {error:#}");
         }
         next.write(api).await
     }

@@ -3,15 +3,16 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use images::bundle::Bundle;
 use node_api::Verb;
-use node_api::reply::{Accepted, MissingBlocks, Status, UpdateName, Upgrade, UpgradePhase};
+use node_api::reply::{Accepted, Etcd, MissingBlocks, Status, UpdateName, Upgrade, UpgradePhase};
 use progress::{Amount, Outcome};
 
 use super::failed;
 use super::fleet::{Fleet, ask};
 use super::reboot::{is_node_ready, until_healthy};
+use crate::node::client::is_unknown_verb;
 use crate::node::{CONNECT_TIMEOUT, Connection, Machine, Upload};
 
 /// An update for a machine.
@@ -122,9 +123,43 @@ impl MachineUpgrade<'_> {
     }
 }
 
+/// Fails if the machine would refuse a rollback.
+pub async fn check_rollback(fleet: &Fleet, machine: &Machine) -> Result<()> {
+    match ask::<Upgrade>(&fleet.target, machine, Verb::UpgradePrevious).await {
+        Err(error) if is_unknown_verb(&error) => {
+            let Upgrade { phase, .. } = ask(&fleet.target, machine, Verb::Upgrade).await?;
+            ensure!(
+                matches!(phase, UpgradePhase::Good | UpgradePhase::Trial),
+                "there is no earlier version on the disk"
+            );
+            Ok(())
+        }
+        outcome => outcome.map(drop),
+    }
+}
+
+/// Like [`roll_back`] without a drain, for a cluster in which machines cannot get healthy. Waits only for the boot, and
+/// for a member of etcd that had a quorum.
+pub(super) async fn force_back(fleet: &Fleet, machine: &Machine) -> Result<String> {
+    let has_quorum = async || {
+        let etcd = ask::<Etcd>(&fleet.target, machine, Verb::Etcd).await;
+        etcd.is_ok_and(|etcd| etcd.member.is_some_and(|member| member.has_leader))
+    };
+    let before: Upgrade = ask(&fleet.target, machine, Verb::Upgrade).await?;
+    let had_quorum = has_quorum().await;
+    ask::<Accepted>(&fleet.target, machine, Verb::UpgradeRollback).await?;
+    let look = async || match ask::<Upgrade>(&fleet.target, machine, Verb::Upgrade).await {
+        Ok(now) if now.generation != before.generation => match !had_quorum || has_quorum().await {
+            true => ControlFlow::Break(Ok(now.version)),
+            false => ControlFlow::Continue("waiting for etcd".to_owned()),
+        },
+        _ => ControlFlow::Continue("rebooting".to_owned()),
+    };
+    fleet.watch_boot(machine, look).await
+}
+
 /// Moves the machine's work to others, and reboots into the system before the last upgrade. Returns its version.
 pub async fn roll_back(fleet: &Fleet, machine: &Machine) -> Result<String> {
-    fleet.check_permission(Verb::UpgradeRollback)?;
     let before: Upgrade = ask(&fleet.target, machine, Verb::Upgrade).await?;
     let boot = async { ask::<Accepted>(&fleet.target, machine, Verb::UpgradeRollback).await.map(drop) };
     let needs_node = is_node_ready(fleet, machine).await;

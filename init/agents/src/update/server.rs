@@ -39,6 +39,7 @@ fn serve(stream: &UnixStream, updater: &Updater) -> io::Result<()> {
         UpgradeRequest::Offer => reply(stream, &updater.offer(&mut reader)),
         UpgradeRequest::Write => reply(stream, &updater.write(&mut reader)),
         UpgradeRequest::Boot => reply(stream, &updater.boot()),
+        UpgradeRequest::Previous => reply(stream, &updater.previous()),
         UpgradeRequest::Rollback => reply(stream, &updater.roll_back()),
     }
 }

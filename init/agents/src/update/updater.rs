@@ -320,8 +320,19 @@ impl Updater {
     /// Makes the boot loader prefer the system before the last upgrade. The reply names it.
     pub(super) fn roll_back(&self) -> Outcome<Upgrade> {
         let (system, _offer) = self.begin()?;
-        let Kernels { running, other } = system.kernels()?;
-        let old = other.filter(|other| other.name.state == KernelState::Good);
+        let previous = self.check_previous(system)?;
+        system.admit_other()?;
+        system.rename(system.kernels()?.running.name, KernelState::ROLLED_BACK)?;
+        Ok(previous)
+    }
+
+    pub(super) fn previous(&self) -> Outcome<Upgrade> {
+        let (system, _offer) = self.begin()?;
+        self.check_previous(system)
+    }
+
+    fn check_previous(&self, system: &System) -> Outcome<Upgrade> {
+        let old = system.kernels()?.other.filter(|other| other.name.state == KernelState::Good);
         let old = old.ok_or("there is no earlier version on the disk")?;
         let unknown = schema::refused_by(old.reader, &config::stored()?);
         if !unknown.is_empty() {
@@ -335,8 +346,6 @@ impl Updater {
         }
         let open = || Uncached::open(&system.partitions.other).map_err(step("opening the slot"));
         check_slot(open, &old.root, &mut |_| ()).map_err(doing("checking the earlier version"))?;
-        system.admit_other()?;
-        system.rename(running.name, KernelState::ROLLED_BACK)?;
         Ok(Upgrade { update: Some(name(&old)), ..self.status() })
     }
 
