@@ -213,6 +213,7 @@ fn disk(args: &Disk) -> Result<()> {
     let envelope = fs::read(&path).with_context(|| {
         format!("reading {} (the directory has one file per machine of the cluster)", path.display())
     })?;
+    fleet::cluster::usage::note_export(&args.cluster);
     let (extension, usage) = match args.format {
         DiskFormat::Iso => ("iso", "as a CD"),
         _ => ("img", "as a disk, or write it to a USB stick with dd"),

@@ -31,6 +31,7 @@ pub fn run(Args { names, cluster, output }: &Args, context: &Context) -> Result<
         "git has brought other configs: run slipway cluster unpack {}",
         cluster.display()
     );
+    fleet::cluster::usage::note_export(cluster);
     for name in names {
         let (text, path) = (user_data(cluster, name)?, output.join(format!("{name}.user-data")));
         private_file::write(&path, text.as_bytes(), Readers::Owner)?;

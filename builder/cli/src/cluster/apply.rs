@@ -4,9 +4,9 @@ use anyhow::Result;
 use fleet::changes::{Review, Signer};
 use fleet::cluster::{age_file, git};
 use machine_config::MachineName;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{ClusterArgs, change};
+use super::{ClusterArgs, change, marked, rehearse};
 use crate::Context;
 use crate::node::confirm::confirm;
 
@@ -26,11 +26,17 @@ pub struct Args {
     /// Do not ask before a change that cannot be undone: IPv6 for pods, or larger subnets
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    rehearsal: rehearse::Args,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let directory = &args.cluster.directory;
-    if args.dry_run && git::is_encrypted(directory) && !age_file::key_path().is_ok_and(|path| path.exists()) {
+    if args.dry_run
+        && !args.rehearsal.rehearse
+        && git::is_encrypted(directory)
+        && !age_file::key_path().is_ok_and(|path| path.exists())
+    {
         context.progress.note("without an age key, only changes of the description and its files are shown");
         print(&Review::without_secrets(directory, &context.catalog()?, args.reset)?, context);
         return Ok(());
@@ -48,9 +54,13 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             Some(warning) => confirm(warning, false)?,
             None => {}
         }
+        if args.rehearsal.rehearse {
+            args.rehearsal.run(cluster, &args.cluster, args.reset, context).await?;
+        }
         if !args.dry_run {
             cluster.apply_edited(configs).await?;
             cluster.check_objects().await?;
+            cluster.note_deployed()?;
         }
         Ok(())
     })
@@ -59,7 +69,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
 fn print(review: &Review, context: &Context) {
     if context.json {
         let change = |(change, machines)| json!({ "change": change, "machines": machines });
-        return println!("{}", review.changes.iter().map(change).collect::<Value>());
+        return println!("{}", marked(review.changes.iter().map(change).collect()));
     }
     if review.changes.is_empty() {
         println!("cluster.toml has no changes");

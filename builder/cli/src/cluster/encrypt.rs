@@ -7,7 +7,7 @@ use fleet::changes::{Encryption, Signer};
 use fleet::cluster::{admin, git};
 use serde_json::json;
 
-use super::{ClusterArgs, change};
+use super::{ClusterArgs, Place, change_at};
 use crate::Context;
 
 #[derive(Debug, clap::Args)]
@@ -42,19 +42,26 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     // Not quoted, because it may be a private key.
     ensure!(add.len() == args.add.len(), "--add needs a name and a key, such as --add ann=age1…");
     let encryption = Encryption { add: &add, remove: &args.remove, moves_passwords: args.move_passwords };
-    change(&args.cluster, Signer::OwnKey, context, async |cluster| {
-        let recipients = cluster.encrypt(&encryption)?;
-        match context.json {
-            true => println!("{}", json!({ "recipients": recipients })),
-            false => recipients.iter().for_each(|(name, key)| println!("{key}  {name}")),
-        }
-        if !args.remove.is_empty() {
-            context
-                .progress
-                .note("a removed key still opens older commits: replace the secrets, see docs/security.md");
-        }
-        Ok(())
-    })
+    // It changes only files, and always those of the named directory.
+    change_at(
+        &Place::real(&args.cluster.directory),
+        args.cluster.key.as_deref(),
+        Signer::OwnKey,
+        context,
+        async |cluster| {
+            let recipients = cluster.encrypt(&encryption)?;
+            match context.json {
+                true => println!("{}", json!({ "recipients": recipients })),
+                false => recipients.iter().for_each(|(name, key)| println!("{key}  {name}")),
+            }
+            if !args.remove.is_empty() {
+                context.progress.note(
+                    "a removed key still opens older commits: replace the secrets, see docs/security.md",
+                );
+            }
+            Ok(())
+        },
+    )
 }
 
 pub(super) fn unpack(UnpackArgs { directory }: &UnpackArgs, context: &Context) -> Result<()> {

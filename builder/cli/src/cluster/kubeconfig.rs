@@ -8,6 +8,7 @@ use fleet::cluster::directory;
 use jiff::Timestamp;
 
 use crate::Context;
+use crate::lab::place::{NoLab, Place};
 use crate::lab::running;
 
 #[derive(Debug, clap::Args)]
@@ -23,11 +24,14 @@ pub struct Args {
     /// Directory of the cluster
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: PathBuf,
+    #[command(flatten)]
+    no_lab: NoLab,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
+    let place = Place::of_directory(&args.cluster, args.no_lab)?;
     let plan = directory::read_plan(&args.cluster, &context.catalog()?)?;
-    let secrets = directory::read_secrets(&args.cluster)?;
+    let secrets = directory::read_secrets(&place.directory)?;
     let user = match &args.user {
         Some(name) => User { name: name.clone(), group: args.group.clone() },
         None => User::admin(),
@@ -35,6 +39,6 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let days = args.days.unwrap_or(plan.lifetimes.admin_days);
     let text = admin::kubeconfig(&plan, &secrets, &user, days, Timestamp::now());
     let text = text.context("making the kubeconfig")?;
-    print!("{}", running::reachable_kubeconfig(&args.cluster, text)?);
+    print!("{}", running::reachable_kubeconfig(place.site, text)?);
     Ok(())
 }

@@ -5,6 +5,7 @@ mod encrypt;
 mod example;
 mod kubeconfig;
 mod moving;
+mod rehearse;
 mod renew;
 mod rotate;
 
@@ -15,6 +16,7 @@ use ::node_api::Role;
 use anyhow::{Context as _, Result, anyhow, bail};
 use fleet::changes::{Cluster, Signer, Surroundings};
 use fleet::cluster::admin::{self, User};
+use fleet::cluster::copy::Described;
 use fleet::cluster::create::{certificate_path, create, write_client};
 use fleet::cluster::description::PlannedMachine;
 use fleet::cluster::node_api::{self, NodeApi};
@@ -25,6 +27,7 @@ use machine_config::MachineName;
 use serde_json::{Value, json};
 
 use crate::Context;
+use crate::lab::place::{NoLab, Place, marked};
 use crate::lab::running;
 use crate::node::{operator, runtime};
 
@@ -68,6 +71,19 @@ struct ClusterArgs {
     /// Signing key. Default: ~/.config/slipway/keys/config.key
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
+    #[command(flatten)]
+    no_lab: NoLab,
+}
+
+impl ClusterArgs {
+    /// A lab's copy gets the edits of the named directory.
+    fn place(&self, context: &Context) -> Result<Place> {
+        let place = Place::of_directory(&self.directory, self.no_lab)?;
+        if let Some(original) = &place.original {
+            Described::read(original, &context.catalog()?)?.write(&place.directory)?;
+        }
+        Ok(place)
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -125,6 +141,16 @@ fn change(
     context: &Context,
     run: impl AsyncFnOnce(&mut Cluster<'_>) -> Result<()>,
 ) -> Result<()> {
+    change_at(&args.place(context)?, args.key.as_deref(), signer, context, run)
+}
+
+fn change_at(
+    place: &Place,
+    key: Option<&Path>,
+    signer: Signer,
+    context: &Context,
+    run: impl AsyncFnOnce(&mut Cluster<'_>) -> Result<()>,
+) -> Result<()> {
     let outcomes = RefCell::new(Vec::new());
     let report = |machine: &str, outcome: Result<String, String>| match (outcome, context.json) {
         (Ok(text), true) => outcomes.borrow_mut().push(json!({ "machine": machine, "outcome": text })),
@@ -132,24 +158,24 @@ fn change(
         (Ok(text) | Err(text), false) => println!("{machine}: {text}"),
     };
     let around = Surroundings {
-        site: &running::site(&args.directory)?,
+        site: &place.site,
         catalog: &context.catalog()?,
         operator: &operator()?,
         progress: &context.progress,
         report: &report,
     };
-    let mut cluster = Cluster::load(&args.directory, args.key.as_deref(), signer, around)?;
-    let before = git::digest(&args.directory).ok();
+    let mut cluster = Cluster::load(&place.directory, key, signer, around)?;
+    let before = git::digest(&place.directory).ok();
     let outcome = runtime()?.block_on(run(&mut cluster));
-    if git::digest(&args.directory).ok() != before {
-        context.progress.note(&format!("commit and push {} now", args.directory.display()));
+    if git::digest(&place.directory).ok() != before && place.original.is_none() {
+        context.progress.note(&format!("commit and push {} now", place.directory.display()));
     }
     let outcomes = outcomes.take();
     if !outcomes.is_empty() {
-        println!("{}", Value::Array(outcomes));
+        println!("{}", marked(Value::Array(outcomes)));
     }
     // The administrator may have new credentials, also after a failure.
-    outcome.and(running::update_kubeconfig(&args.directory))
+    outcome.and(running::update_kubeconfig(&place.directory))
 }
 
 fn new(args: New, context: &Context) -> Result<()> {

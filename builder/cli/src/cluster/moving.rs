@@ -9,7 +9,7 @@ use fleet::cluster::node_api::Inventory;
 use machine_config::host::bare_host;
 use serde_json::json;
 
-use super::{ClusterArgs, change};
+use super::{ClusterArgs, change, marked};
 use crate::Context;
 use crate::lab::running;
 use crate::node::confirm::confirm;
@@ -49,7 +49,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         Inventory::of(&directory::read_plan(&args.cluster.directory, &context.catalog()?)?).machines;
     let named = options.at.values().copied();
     let planned = planned.iter().map(|machine| SocketAddr::new(machine.address, node_api::PORT));
-    running::forward(&args.cluster.directory, planned.chain(named))?;
+    running::forward(&args.cluster.place(context)?.directory, planned.chain(named))?;
     change(&args.cluster, Signer::OwnKey, context, async |cluster| {
         let plan = cluster.plan_move(&options).await?;
         if args.dry_run || !context.json {
@@ -71,7 +71,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             true => "all machines are healthy at their addresses",
             false => "next: switch the machines on in their new network. Then this command checks them, and ends their drain",
         });
-        Ok(())
+        cluster.note_deployed()
     })
 }
 
@@ -79,7 +79,9 @@ fn print(Move { moving, silent, is_cold, left_behind, .. }: &Move, context: &Con
     if context.json {
         return println!(
             "{}",
-            json!({ "moving": moving, "silent": silent, "cold": is_cold, "left-behind": left_behind })
+            marked(
+                json!({ "moving": moving, "silent": silent, "cold": is_cold, "left-behind": left_behind })
+            )
         );
     }
     moving.iter().for_each(|(name, change)| println!("{name}: {change}"));

@@ -16,6 +16,7 @@ mod list;
 mod load;
 mod machine;
 mod network_boot;
+pub mod place;
 mod pool;
 mod qemu;
 mod record;

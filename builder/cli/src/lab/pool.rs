@@ -11,7 +11,7 @@ use fleet::cluster::Plan;
 use fleet::cluster::description::PlannedMachine;
 use fleet::node::{ApiRequest, CONNECT_TIMEOUT, Site, Target, fan_out};
 use ipnet::IpNet;
-use lab::{DriverSpec, LabDir, MachineOrder, MachineSpec};
+use lab::{DriverSpec, LabDir, LabName, MachineOrder, MachineSpec};
 use machine_config::families::{Ip as _, slaac_address};
 use node_api::Verb;
 use node_api::reply::Accepted;
@@ -71,6 +71,35 @@ pub(super) fn pool_of(spare: &MachineSpec) -> &str {
 }
 
 pub fn run(args: &Args, context: &Context) -> Result<()> {
+    let (pool, (names, added, removed)) = (&args.pool.machine, resize(args, context)?);
+    match context.json {
+        true => println!("{}", json!({ "pool": pool, "machines": names })),
+        false => println!("pool {pool}: {added} added, {removed} removed, {} in all", names.len()),
+    }
+    Ok(())
+}
+
+/// Boots one member, and waits until commands find it.
+pub(super) fn add_first(lab: &LabName, pool: &str, timeout: u64, context: &Context) -> Result<()> {
+    let name = MachineName { lab: Some(lab.clone()), machine: pool.to_owned() };
+    resize(&Args { pool: name, count: 1, no_wait: false, timeout }, context)?;
+    let (cluster, started) = (UpRecord::read(&labs()?.dir(lab))?.cluster, Instant::now());
+    loop {
+        let target = Target::load(&cluster, None, &[], &running::own_site(lab)?)?;
+        if target
+            .machines
+            .iter()
+            .any(|it| target.signed_for(&it.name).is_some_and(|own| own.as_str() == pool))
+        {
+            return Ok(());
+        }
+        ensure!(started.elapsed().as_secs() < timeout, "no control plane lists a member of the pool {pool}");
+        thread::sleep(POLL);
+    }
+}
+
+/// Returns the machines of the pool, and how many were added and removed.
+fn resize(args: &Args, context: &Context) -> Result<(Vec<String>, usize, usize)> {
     let (labs, pool) = (labs()?, &args.pool.machine);
     let lab = find_lab(&labs, args.pool.lab.as_ref())?;
     let (dir, mut client) = (labs.dir(&lab), labs.open(&lab)?);
@@ -102,14 +131,7 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
         true => new.iter().try_for_each(|machine| start(machine))?,
         false => boot_paced(&dir, &new, start, Duration::from_secs(args.timeout), context)?,
     }
-    let names: Vec<&str> = wanted.iter().map(|machine| machine.name.as_str()).collect();
-    match context.json {
-        true => println!("{}", json!({ "pool": pool, "machines": names })),
-        false => {
-            println!("pool {pool}: {} added, {} removed, {} in all", new.len(), leaving.len(), names.len())
-        }
-    }
-    Ok(())
+    Ok((wanted.iter().map(|machine| machine.name.clone()).collect(), new.len(), leaving.len()))
 }
 
 /// The power button of User-mode Linux is ctrl-alt-del, and a member that reboots does not sign off.

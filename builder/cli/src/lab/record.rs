@@ -15,6 +15,9 @@ pub struct UpRecord {
     pub images: PathBuf,
     /// The cluster's directory.
     pub cluster: PathBuf,
+    /// The directory of which `cluster` is a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original: Option<PathBuf>,
     /// The machines that should become Ready.
     pub nodes: Vec<String>,
     /// Seconds from power-on until each node was Ready.
@@ -54,6 +57,16 @@ impl UpRecord {
 /// The kubeconfig with the address of the lab's forwarded port.
 pub fn kubeconfig_path(dir: &LabDir) -> PathBuf {
     dir.path().join("kube.config")
+}
+
+/// The directory of a cluster that exists only in this lab.
+pub fn own_cluster_path(dir: &LabDir) -> PathBuf {
+    dir.path().join("cluster.made")
+}
+
+/// Exists after `lab up --lab-only`.
+pub fn lab_only_path(dir: &LabDir) -> PathBuf {
+    dir.path().join("lab-only")
 }
 
 fn path(dir: &LabDir) -> PathBuf {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use fleet::cluster::usage::Usage;
 use fleet::node::site::{LabPorts, Site};
 use lab::{LabDir, LabName, Labs};
 
@@ -16,11 +17,24 @@ pub struct ClusterLab {
     pub name: LabName,
     /// The cluster's directory.
     pub cluster: PathBuf,
+    /// The directory of which `cluster` is a copy.
+    pub original: Option<PathBuf>,
+    pub dir: LabDir,
     /// None while the lab is stopped.
     pub ports: Option<LabPorts>,
 }
 
 impl ClusterLab {
+    pub(super) fn has_own_directory(&self) -> bool {
+        self.cluster.starts_with(self.dir.path())
+    }
+
+    /// Whether the lab runs this directory, or a copy of it.
+    pub(super) fn is_of(&self, directory: &Path) -> bool {
+        let own = self.original.as_ref().unwrap_or(&self.cluster).canonicalize();
+        own.is_ok_and(|own| directory.canonicalize().is_ok_and(|named| named == own))
+    }
+
     pub fn site(&self) -> Site {
         Site::Lab { name: self.name.to_string(), ports: self.ports.clone() }
     }
@@ -33,9 +47,6 @@ const LINK: &str = "lab";
 /// Links a cluster to its lab. Only other users need the link, so a directory without the right to write is no error.
 pub(super) fn link(cluster: &Path, lab: &LabDir) {
     let link = cluster.join(LINK);
-    if cluster.starts_with(lab.path()) {
-        return;
-    }
     // Another file of this name stays.
     if link.is_symlink() {
         let _ = fs::remove_file(&link);
@@ -64,7 +75,13 @@ fn list_in(labs: &Labs) -> Result<Vec<ClusterLab>> {
     for lab in labs.list()? {
         let Some(record) = UpRecord::find(&labs.dir(&lab.name))? else { continue };
         let ports = lab.running.then(|| ports(labs, &lab.name)).flatten();
-        found.push(ClusterLab { name: lab.name, cluster: record.cluster, ports });
+        found.push(ClusterLab {
+            dir: labs.dir(&lab.name),
+            name: lab.name,
+            cluster: record.cluster,
+            original: record.original,
+            ports,
+        });
     }
     Ok(found)
 }
@@ -88,9 +105,16 @@ pub fn with_cluster<'a>(labs: &'a [ClusterLab], cluster: &Path) -> Option<&'a Cl
     labs.iter().find(|lab| lab.cluster.canonicalize().is_ok_and(|found| found == cluster))
 }
 
-/// Where the cluster in this directory runs.
+/// Where the cluster in this directory runs, for those that only watch it.
 pub fn site(cluster: &Path) -> Result<Site> {
-    Ok(with_cluster(&list(Some(cluster))?, cluster).map_or(Site::Real, ClusterLab::site))
+    let labs = list(Some(cluster))?;
+    let lab = with_cluster(&labs, cluster).or_else(|| labs.iter().find(|lab| lab.is_of(cluster)));
+    Ok(match lab {
+        Some(lab) if lab.has_own_directory() && !lab.is_of(cluster) || Usage::of(cluster)? != Usage::Real => {
+            lab.site()
+        }
+        _ => Site::Real,
+    })
 }
 
 pub(super) fn own_site(lab: &LabName) -> Result<Site> {
@@ -108,8 +132,8 @@ pub fn forward(cluster: &Path, mut targets: impl Iterator<Item = SocketAddr>) ->
 }
 
 /// Gives a kubeconfig the port of the lab that runs the cluster, if there is one.
-pub fn reachable_kubeconfig(cluster: &Path, text: String) -> Result<String> {
-    match site(cluster)? {
+pub fn reachable_kubeconfig(site: Site, text: String) -> Result<String> {
+    match site {
         Site::Lab { ports: Some(LabPorts { kubernetes: Some(port), .. }), .. } => {
             kubeconfig::through(&text, port)
         }

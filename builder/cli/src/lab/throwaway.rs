@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use fleet::cluster::Plan;
+use anyhow::{Context as _, Result};
+use fleet::cluster::copy::Described;
 use fleet::node::Site;
 use machine_config::encryption::EncryptionKeys;
 
@@ -41,12 +41,15 @@ impl Throwaway {
         context: &Context,
         work: impl FnOnce(&Path, &Site) -> Result<T>,
     ) -> Result<T> {
-        let plan = Plan::parse(&self.description, &context.catalog()?).map_err(|error| anyhow!("{error}"))?;
-        let memory =
-            plan.machines.iter().map(|it| (it.name.to_string(), setup::usual_mib(it) + self.more_mib));
+        let described = Described::parse(&self.description, &context.catalog()?)?;
+        let memory = described
+            .plan
+            .machines
+            .iter()
+            .map(|it| (it.name.to_string(), setup::usual_mib(it) + self.more_mib));
         let (images, key, memory) = (images.clone(), key.clone(), memory.collect());
         let args = up::Args { images, driver: *driver, key, memory, ..up::Args::default() };
-        with_lab(up::boot(&args, &self.description, Some(self.keys), context)?, context, work)
+        with_lab(up::boot(&args, &described, Some(self.keys), context)?, context, work)
     }
 }
 
@@ -56,11 +59,7 @@ pub(super) fn with_lab<T>(
     context: &Context,
     work: impl FnOnce(&Path, &Site) -> Result<T>,
 ) -> Result<T> {
-    let outcome = running::site(&lab.record.cluster).and_then(|site| {
-        // Otherwise `work` would dial the addresses of the description.
-        ensure!(site != Site::Real, "lab {} has disappeared", lab.name);
-        work(&lab.record.cluster, &site)
-    });
+    let outcome = running::own_site(&lab.name).and_then(|site| work(&lab.record.cluster, &site));
     // The logs of a failed lab are kept.
     lab.record.failure = outcome.as_ref().err().map(|error| format!("{error:#}"));
     lab.record.write(&lab.dir)?;

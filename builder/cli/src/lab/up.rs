@@ -8,10 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail, ensure};
+use fleet::cluster::copy::{self, Described};
 use fleet::cluster::create::create_with;
 use fleet::cluster::description::PlannedMachine;
 use fleet::cluster::private_file::{self, Readers};
+use fleet::cluster::usage::Usage;
 use fleet::cluster::{Plan, Secrets, git, keys};
 use jiff::Timestamp;
 use lab::{DriverSpec, LabDir, LabName, Labs, SupervisorGuard};
@@ -21,7 +23,7 @@ use machine_config::{Arch, Part};
 
 use super::artifacts::Artifacts;
 use super::hardware::HardwareArgs;
-use super::record::{UpRecord, kubeconfig_path};
+use super::record::{UpRecord, kubeconfig_path, lab_only_path, own_cluster_path};
 use super::refresh::Refresh;
 use super::setup::{self, LabOptions};
 use super::watch::{self, Interrupt};
@@ -67,9 +69,12 @@ pub struct Args {
     /// Machines of the new cluster
     #[arg(long, value_enum, default_value_t = Topology::Small)]
     pub(super) topology: Topology,
-    /// Boot the cluster in this directory, which slipway cluster new made. Default: a new cluster
+    /// Boot the cluster in this directory, or a copy if real machines may depend on it. Default: a new cluster
     #[arg(long, value_name = "DIR", conflicts_with = "topology")]
     pub(super) cluster: Option<PathBuf>,
+    /// Let the lab change the directory of --cluster, because no real machine uses it
+    #[arg(long, requires = "cluster")]
+    pub(super) lab_only: bool,
     /// Directory of the images. Default: `images` beside this program, or else `out`, where missing and outdated ones are built
     #[arg(long, value_name = "DIR")]
     pub(super) images: Option<PathBuf>,
@@ -155,11 +160,18 @@ pub(super) struct Booted {
 }
 
 pub fn run(args: Args, context: &Context) -> Result<()> {
-    let text = description(args.cluster.as_deref(), args.topology)?;
+    let described =
+        Described::parse(&description(args.cluster.as_deref(), args.topology)?, &context.catalog()?)?;
     if let Some(cluster) = &args.cluster {
         git::unpack_if_stale(cluster, &context.catalog()?)?;
+        let is_real = Usage::of(cluster)? == Usage::Real;
+        ensure!(
+            !(args.lab_only && is_real),
+            "{} has reached real machines: leave --lab-only out",
+            cluster.display()
+        );
     }
-    let Booted { labs, name, dir, record, guard, took, has_plugin } = boot(&args, &text, None, context)?;
+    let Booted { labs, name, dir, record, guard, took, has_plugin } = boot(&args, &described, None, context)?;
     guard.detach()?;
     print_result(&labs, &name, &dir, &record, took, &args, context)?;
     if !has_plugin && !context.json {
@@ -172,14 +184,12 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
 /// A new cluster encrypts Secrets with `keys`, if there are any.
 pub(super) fn boot(
     args: &Args,
-    text: &str,
+    described: &Described,
     keys: Option<EncryptionKeys>,
     context: &Context,
 ) -> Result<Booted> {
     let images = absolute(&image_directory(args.images.as_deref()))?;
-    let plan = Plan::parse(text, &context.catalog()?)
-        .map_err(|error| anyhow!("{error}"))
-        .context("checking the cluster's description")?;
+    let plan = &described.plan;
     let name: LabName = match args.lab.clone() {
         Some(name) => name,
         None => plan.name.to_string().parse().context("naming the lab after its cluster")?,
@@ -196,10 +206,10 @@ pub(super) fn boot(
     for (machine, disk) in &args.data_disk {
         data_disks.entry(machine.clone()).or_default().push(disk.clone());
     }
-    let has_arm64 = args.machines(&plan).any(|machine| machine.arch == Arch::Arm64);
+    let has_arm64 = args.machines(plan).any(|machine| machine.arch == Arch::Arm64);
     let options = LabOptions {
         name: name.clone(),
-        driver: prepare(args, &plan, &images, &labs, context)?,
+        driver: prepare(args, plan, &images, &labs, context)?,
         emulator: has_arm64.then(|| driver::emulator(context)).transpose()?,
         hardware: args.hardware.clone(),
         only: &args.only,
@@ -214,19 +224,9 @@ pub(super) fn boot(
         _ if has_arm64 => 1200,
         _ => 300,
     }));
-    let spec = setup::describe(&plan, options, |role, arch| Artifacts::read(&images, role, arch))?;
+    let spec = setup::describe(plan, options, |role, arch| Artifacts::read(&images, role, arch))?;
     let dir = labs.create(&spec)?;
-    let cluster = match &args.cluster {
-        Some(cluster) => absolute(cluster)?,
-        None => {
-            let cluster = dir.path().join("cluster.made");
-            let key = signing_key(args.key.as_deref(), &dir)?;
-            let mut secrets = Secrets::generate(&plan, Timestamp::now())?;
-            secrets.encryption_key = keys.unwrap_or(secrets.encryption_key);
-            create_with(&secrets, &plan, text, &cluster, Some(&key), Timestamp::now())?;
-            cluster
-        }
-    };
+    let (cluster, original) = cluster_directory(args, described, keys, &dir, context)?;
     for machine in &spec.machines {
         cloud::offer_config(&dir, &spec, machine, &cluster, &machine.name)?;
     }
@@ -238,9 +238,12 @@ pub(super) fn boot(
     } else {
         Vec::new()
     };
-    let mut record = UpRecord { images, cluster, nodes, ready: BTreeMap::new(), failure: None };
+    let mut record = UpRecord { images, cluster, original, nodes, ready: BTreeMap::new(), failure: None };
     record.write(&dir)?;
-    running::link(&record.cluster, &dir);
+    [Some(&record.cluster), record.original.as_ref()]
+        .into_iter()
+        .flatten()
+        .for_each(|it| running::link(it, &dir));
 
     let interrupt = Interrupt::listen()?;
     let power_on = Instant::now();
@@ -266,6 +269,49 @@ pub(super) fn boot(
         record.write(&dir)?;
     }
     Ok(Booted { labs, name, dir, record, guard, took: power_on.elapsed(), has_plugin })
+}
+
+/// Returns the directory of the lab's cluster, and the one of which it is a copy.
+fn cluster_directory(
+    args: &Args,
+    described: &Described,
+    keys: Option<EncryptionKeys>,
+    dir: &LabDir,
+    context: &Context,
+) -> Result<(PathBuf, Option<PathBuf>)> {
+    let (own, catalog) = (own_cluster_path(dir), context.catalog()?);
+    let create = |Described { plan, text }: &Described| {
+        let key = signing_key(args.key.as_deref(), dir)?;
+        let mut secrets = Secrets::generate(plan, Timestamp::now())?;
+        secrets.encryption_key = keys.unwrap_or(secrets.encryption_key);
+        create_with(&secrets, plan, text, &own, Some(&key), Timestamp::now()).map(drop)
+    };
+    let Some(named) = args.cluster.as_deref().map(absolute).transpose()? else {
+        create(described)?;
+        return Ok((own, None));
+    };
+    if args.lab_only {
+        private_file::write(&lab_only_path(dir), b"", Readers::Owner)?;
+        return Ok((named, None));
+    }
+    let has_other_lab =
+        running::list(Some(&named))?.iter().any(|lab| lab.ports.is_some() && lab.is_of(&named));
+    match Usage::of(&named)? {
+        Usage::Labs if !has_other_lab => return Ok((named, None)),
+        // With other secrets, nothing from the lab fits the real machines, not even a snapshot.
+        Usage::Real => create(&Described::read(&named, &catalog)?.without_passwords(&catalog)?)?,
+        // Scripts may use the directory's credentials, or disks from an earlier lab.
+        Usage::Labs | Usage::Unknown => {
+            copy::directory(&named, &own)?;
+            Described::read(&named, &catalog)?.write(&own)?;
+        }
+    }
+    context.progress.note(&format!(
+        "{} stays as it is: the lab runs a copy in {}",
+        named.display(),
+        own.display()
+    ));
+    Ok((own, Some(named)))
 }
 
 /// Chooses the driver, and downloads and builds what the lab needs.

@@ -80,7 +80,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         .iter()
         .for_each(|note| tracing::warn!("{note}"));
     match context.json {
-        true => print::line(json!({ "findings": findings, "errors": errors }))?,
+        true => print::json(json!({ "findings": findings, "errors": errors }))?,
         false => print_table(&findings, args.unfixed)?,
     }
     if !errors.is_empty() {

@@ -106,7 +106,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
                     count += 1;
                 }
                 Captured::End { reason, dropped } if context.json => {
-                    return print::line(
+                    return print::json(
                         serde_json::json!({ "packets": count, "dropped": dropped, "reason": reason }),
                     );
                 }

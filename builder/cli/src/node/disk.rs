@@ -64,7 +64,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     })?;
     runtime.block_on(ask(&request)).with_context(|| format!("clearing {} of {name}", disk.name))?;
     if context.json {
-        return print::line(json!({ "machine": name, "disk": disk.name, "outcome": "cleared" }));
+        return print::json(json!({ "machine": name, "disk": disk.name, "outcome": "cleared" }));
     }
     print::line(format_args!("{name}: {} is blank", disk.name))
 }

@@ -51,7 +51,7 @@ pub(super) fn run(Args { disk, output, cluster }: &Args, context: &Context) -> R
         fs::write(&path, secret.volume_key(label)).with_context(|| format!("writing {}", path.display()))?;
     }
     if context.json {
-        return print::line(json!({ "machine": owner, "keys": output, "cipher": CIPHER }));
+        return print::json(json!({ "machine": owner, "keys": output, "cipher": CIPHER }));
     }
     print::line(format_args!(
         "{shown} is the disk of {owner:?}. Open each partition with the key of its name:\n  cryptsetup open --readonly \

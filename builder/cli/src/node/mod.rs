@@ -43,7 +43,7 @@ mod target_args;
 mod unlock;
 mod upgrade;
 mod upgrade_all;
-mod upgrade_build;
+pub(crate) mod upgrade_build;
 mod version;
 
 use anyhow::{Context as _, Result};

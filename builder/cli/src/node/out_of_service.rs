@@ -31,7 +31,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     )?;
     runtime.block_on(out_of_service::declare(&fleet, &name))?;
     if context.json {
-        return print::line(json!({ "machine": name, "outcome": "out of service", "pods": pods }));
+        return print::json(json!({ "machine": name, "outcome": "out of service", "pods": pods }));
     }
     print::line(format_args!("{name}: out of service until it returns; {} pods are deleted", pods.len()))
 }

@@ -60,7 +60,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let (fleet, runtime) = (target.fleet(context)?, runtime()?);
     let pools = fleet.target.pools.as_ref().context("the cluster has no [[pool]]: see docs/pools.md")?;
     let report = |name: &str, outcome: &str| match context.json {
-        true => print::line(json!({ "machine": name, "outcome": outcome })),
+        true => print::json(json!({ "machine": name, "outcome": outcome })),
         false => print::line(format_args!("{name}: {outcome}")),
     };
     match args.verb {
@@ -98,7 +98,7 @@ fn list(pools: &Pools, context: &Context) -> Result<()> {
     }
     match context.json {
         true => {
-            print::line(json!({ "members": Vec::from_iter(pools.members()), "waiting": pools.list.waiting }))?
+            print::json(json!({ "members": Vec::from_iter(pools.members()), "waiting": pools.list.waiting }))?
         }
         false => print::all(&table.render(Style::for_stdout()))?,
     }

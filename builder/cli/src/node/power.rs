@@ -151,7 +151,7 @@ pub(super) fn run_reboot(args: &RebootArgs, context: &Context) -> Result<()> {
     let outcome = runtime.block_on(fleet.roll_out(&goal, change, &mut report));
     if context.json {
         let machine = |(name, took): &(String, Duration)| json!({ "machine": name, "reply": { "changes": true }, "seconds": took.as_secs_f64() });
-        print::line(report.done.iter().map(machine).collect::<Value>())?;
+        print::json(report.done.iter().map(machine).collect::<Value>())?;
     } else {
         for (name, took) in &report.done {
             let took = duration(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));

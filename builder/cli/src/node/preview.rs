@@ -9,7 +9,7 @@ use crate::Context;
 
 pub(crate) fn print(preview: &Preview, context: &Context) -> Result<()> {
     if context.json {
-        return print::line(json!(preview));
+        return print::json(json!(preview));
     }
     let steps = preview.steps.iter().map(|machines| machines.join(", "));
     let left_out = preview.left_out.iter().map(|problem| format!("left out: {problem}"));

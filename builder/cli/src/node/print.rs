@@ -6,9 +6,17 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 
 use anyhow::{Context, Result};
+use serde_json::Value;
+
+use crate::lab::place::marked;
 
 pub(super) fn line(text: impl Display) -> Result<()> {
     all(&format!("{text}\n"))
+}
+
+/// Prints a result of `--json`.
+pub(super) fn json(result: Value) -> Result<()> {
+    line(marked(result))
 }
 
 /// Prints complete lines.

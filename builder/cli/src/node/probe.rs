@@ -88,7 +88,7 @@ fn check(kind: Kind, text: &str) -> Result<Check> {
 fn all(args: &TargetArgs, context: &Context) -> Result<()> {
     let report = runtime()?.block_on(fleet::probe::all(&args.load_all()?, &context.progress))?;
     if context.json {
-        print::line(json!(report))?;
+        print::json(json!(report))?;
     } else if report.problems.is_empty() {
         print::line(format_args!("all {} checks have passed", report.checks.len()))?;
     } else {

@@ -52,7 +52,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         connection.document::<Accepted>(&request).await.with_context(|| format!("resetting {name}"))
     })?;
     if context.json {
-        return print::line(json!({ "machine": name, "outcome": "reset" }));
+        return print::json(json!({ "machine": name, "outcome": "reset" }));
     }
     let next = if args.power_off { "shuts down" } else { "waits for a config" };
     print::line(format_args!("{name}: reboots, removes its data and {next}"))
@@ -103,6 +103,7 @@ mod tests {
                 .with_root_certificates(rustls::RootCertStore::empty())
                 .with_no_client_auth();
         let mut cluster = Target {
+            contact: None,
             pools: None,
             cluster: "demo".to_owned(),
             machines: vec![machine("e1", "etcd"), machine("cp1", "control-plane"), machine("w1", "worker")],

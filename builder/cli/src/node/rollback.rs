@@ -88,7 +88,7 @@ fn all(args: &Args, fleet: &Fleet, context: &Context) -> Result<()> {
     outcome?;
     let restored = rollback.restore.as_ref().map(|(checked, _)| &checked.backup.path);
     match (context.json, restored) {
-        (true, _) => print::line(json!({ "rolled-back": done.done.len(), "restored": restored })),
+        (true, _) => print::json(json!({ "rolled-back": done.done.len(), "restored": restored })),
         (false, Some(path)) => print::line(format_args!("restored {}", path.display())),
         (false, None) => print::line("no machine runs a version of the last upgrade any more"),
     }

@@ -1,6 +1,6 @@
 //! Prints documents of all machines: as a table that grows as machines reply, or as one JSON array.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use fleet::node::fan_out::{self, Reply};
 use fleet::node::{ApiRequest, Target};
 use serde::Serialize;
@@ -13,6 +13,7 @@ use super::table::{Cell, Table};
 use super::target_args::TargetArgs;
 use super::{Failed, is_failure, runtime};
 use crate::Context;
+use crate::lab::place::marked;
 
 /// Sends `request` to the selected machines and prints a table. `rows` makes a machine's rows, without its name.
 pub(super) fn table<T: Serialize + DeserializeOwned + Send + 'static>(
@@ -101,7 +102,7 @@ pub(super) fn json_of<T: Serialize>(replies: &[Reply<T>], target: &Target) -> Re
             Err(error) => json!({ "machine": machine.name, "error": format!("{error:#}") }),
         })
         .collect();
-    print::line(serde_json::to_string_pretty(&all).context("writing the replies as JSON")?)?;
+    print::line(format_args!("{:#}", marked(all.into())))?;
     Failed::check(failures(replies), target)
 }
 

@@ -54,7 +54,7 @@ pub(super) fn print<T: Serialize + DeserializeOwned + Send + 'static>(
     let several = target.machines.len() > 1;
     let print = |machine: &str, document: &T| -> Result<()> {
         if context.json {
-            print::line(with_machine(machine, document)?)
+            print::json(with_machine(machine, document)?)
         } else if several {
             print::line(format_args!("{machine:names$}  {}", clean(&(format.line)(document))))
         } else {
@@ -65,7 +65,7 @@ pub(super) fn print<T: Serialize + DeserializeOwned + Send + 'static>(
     let mut print_error = |machine: &str, error: &anyhow::Error| -> Result<()> {
         failed += usize::from(is_failure(error));
         if context.json {
-            return print::line(json!({ "machine": machine, "error": format!("{error:#}") }));
+            return print::json(json!({ "machine": machine, "error": format!("{error:#}") }));
         }
         eprintln!("{machine}: {}", clean(&format!("{error:#}")));
         Ok(())

@@ -40,7 +40,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let missing = runtime()?.block_on(support.write(file.as_file())).with_context(writing)?;
     let size = file.persist_noclobber(&path).with_context(writing)?.metadata()?.len();
     if context.json {
-        return print::line(json!({ "file": path, "bytes": size, "missing": missing }));
+        return print::json(json!({ "file": path, "bytes": size, "missing": missing }));
     }
     missing.iter().try_for_each(|why| print::line(format_args!("incomplete: {why}")))?;
     print::line(format_args!(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use fleet::cluster::directory::read_plan;
 use fleet::kubernetes::Kubernetes;
 use fleet::node::{Machine, Site, Target, locked};
@@ -14,6 +14,7 @@ use lab::LabName;
 use super::operator;
 use crate::Context;
 use crate::lab::MachineName;
+use crate::lab::place::{NoLab, Place};
 use crate::lab::running::{self, ClusterLab};
 
 #[derive(Debug, clap::Args)]
@@ -31,6 +32,8 @@ pub struct TargetArgs {
     /// Time limit for connecting to a machine, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = seconds)]
     timeout: f64,
+    #[command(flatten)]
+    no_lab: NoLab,
 }
 
 /// The options of verbs that change machines: these need `--node` or `--all`.
@@ -83,6 +86,8 @@ pub struct ClusterArgs {
     /// Time limit for connecting to the machine, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = seconds, help_heading = "Machines")]
     timeout: f64,
+    #[command(flatten)]
+    no_lab: NoLab,
 }
 
 impl OneArgs {
@@ -93,8 +98,14 @@ impl OneArgs {
 
 impl ClusterArgs {
     pub(super) fn select(&self, node: Vec<MachineName>) -> TargetArgs {
-        let Self { cluster, identity, timeout } = self;
-        TargetArgs { cluster: cluster.clone(), node, identity: identity.clone(), timeout: *timeout }
+        let Self { cluster, identity, timeout, no_lab } = self;
+        TargetArgs {
+            cluster: cluster.clone(),
+            node,
+            identity: identity.clone(),
+            timeout: *timeout,
+            no_lab: *no_lab,
+        }
     }
 }
 
@@ -178,25 +189,30 @@ impl TargetArgs {
 
     /// The cluster's directory, and where the cluster runs.
     fn find_cluster(&self) -> Result<(PathBuf, Site)> {
+        let Place { directory, site, original } = self.place()?;
+        if let Site::Lab { name, ports: None } = &site {
+            bail!(
+                "{} is the cluster of lab {name}, which is stopped: boot it again with slipway lab up. To reach real \
+                 machines, add --no-lab, or remove the lab with slipway lab down {name}",
+                original.unwrap_or(directory).display()
+            );
+        }
+        Ok((directory, site))
+    }
+
+    pub(super) fn place(&self) -> Result<Place> {
+        if let (None, Some(cluster)) = (self.lab()?, &self.cluster) {
+            return Place::of_directory(cluster, self.no_lab);
+        }
+        ensure!(!self.no_lab.no_lab, "--no-lab needs --cluster, and machine names without a lab");
         let labs = running::list(self.cluster.as_deref())?;
-        let running = || labs.iter().filter(|lab| lab.ports.is_some());
-        let lab = match (self.lab()?, &self.cluster) {
-            (Some(name), _) => running()
-                .find(|lab| lab.name == *name)
-                .with_context(|| format!("lab {name} is not running"))?,
-            (None, Some(cluster)) => match running::with_cluster(&labs, cluster) {
-                Some(lab) if lab.ports.is_none() => bail!(
-                    "{} is the cluster of lab {name}, which is stopped: boot it again with slipway lab up, or remove it with \
-                     slipway lab down {name} to reach real machines",
-                    cluster.display(),
-                    name = lab.name
-                ),
-                Some(lab) => lab,
-                None => return Ok((cluster.clone(), Site::Real)),
-            },
-            (None, None) => only(&running().collect::<Vec<_>>())?,
-        };
-        Ok((lab.cluster.clone(), lab.site()))
+        let mut running = labs.iter().filter(|lab| lab.ports.is_some());
+        Place::of_lab(match self.lab()? {
+            Some(name) => {
+                running.find(|lab| lab.name == *name).with_context(|| format!("lab {name} is not running"))?
+            }
+            None => only(&running.collect::<Vec<_>>())?,
+        })
     }
 
     /// The lab that `--node` names.

@@ -73,11 +73,10 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             Ok(text) => ("outcome", (*text).to_owned()),
             Err(error) => ("error", format!("{error:#}")),
         };
-        print::line(if context.json {
-            json!({ "machine": name, field: text }).to_string()
-        } else {
-            format!("{name}: {text}")
-        })?;
+        match context.json {
+            true => print::json(json!({ "machine": name, field: text }))?,
+            false => print::line(format_args!("{name}: {text}"))?,
+        }
     }
     Failed::check(
         outcomes.iter().filter(|(_, outcome)| outcome.as_ref().is_err_and(is_failure)).count(),

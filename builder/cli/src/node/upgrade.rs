@@ -78,7 +78,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
 
 pub(super) fn report(machine: &Machine, outcome: &str, context: &Context) -> Result<()> {
     if context.json {
-        return print::line(json!({ "machine": machine.name, "outcome": outcome }));
+        return print::json(json!({ "machine": machine.name, "outcome": outcome }));
     }
     print::line(format_args!("{}: {outcome}", machine.name))
 }

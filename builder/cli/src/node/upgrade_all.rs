@@ -25,7 +25,7 @@ pub(super) fn run(bundles: Vec<Bundle>, args: &Args, target: &TargetArgs, contex
         let (start, end) = window.around(now).context("finding the next window")?;
         if now < start {
             return match context.json {
-                true => print::line(json!({ "upgraded": [], "next-window": start })),
+                true => print::json(json!({ "upgraded": [], "next-window": start })),
                 false => print::line(format_args!("the window is closed, and opens at {start}")),
             };
         }
@@ -69,7 +69,7 @@ fn report(done: &[Upgraded], waiting: &[String], context: &Context) -> Result<()
     if context.json {
         let machine = |Upgraded { machine, from, to, took }: &Upgraded| json!({ "machine": machine, "from": from, "to": to, "seconds": took.as_secs_f64() });
         let machines: Vec<Value> = done.iter().map(machine).collect();
-        return print::line(json!({ "upgraded": machines, "waiting": waiting }));
+        return print::json(json!({ "upgraded": machines, "waiting": waiting }));
     }
     if done.is_empty() {
         return Ok(());

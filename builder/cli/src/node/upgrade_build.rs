@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use fleet::cluster::copy::Described;
 use fleet::cluster::{Plan, directory, keys};
 use fleet::kubernetes::Kubernetes;
 use fleet::node::Target;
@@ -45,9 +46,7 @@ impl BuildArgs {
         if !self.build && !self.rehearse {
             return Ok(None);
         }
-        let versions =
-            fleet.observe(None).await?.into_iter().filter_map(|machine| machine.system.ok()?.kubernetes);
-        Ok(versions.max().map(|version| format!("{}.{}", version.major, version.minor)))
+        fleet.minor_version().await
     }
 
     pub(super) fn build(
@@ -80,25 +79,23 @@ impl BuildArgs {
         context: &Context,
     ) -> Result<()> {
         let images = self.rehearse_from.clone().unwrap_or_else(|| self.out.join("rehearsal"));
+        let real_one = Described::read(cluster, &context.catalog()?)?;
         if self.rehearse_from.is_none() {
-            let plan = directory::read_plan(cluster, &context.catalog()?)?;
-            let mut all = build::roles_of(&plan);
-            // The lab's own programs run on this computer.
-            all.entry(Arch::NATIVE).or_default();
-            for (arch, roles) in all {
-                let components = if arch == Arch::NATIVE { Rehearsal::components()? } else { Vec::new() };
-                let order = Order { components, ..order(roles, Medium::Disk, &images)? };
-                let mut older = prepare(&plan, minor, arch, context)?;
-                if build::unlocked(&older).is_some() {
-                    build::use_lock(&mut older, cluster)?;
+            build_for_rehearsal(&real_one.plan, minor, &images, context, |older| {
+                match build::unlocked(older) {
+                    Some(_) => build::use_lock(older, cluster),
+                    None => Ok(()),
                 }
-                make(&Arc::new(older), &order, &|_| ())?;
-            }
+            })?;
         }
-        let upgraded = Rehearsal { cluster, images, key: self.key.as_deref() }.run(context, |lab, site| {
-            let mut target = Target::load(lab, None, &[], site)?;
-            target.machines.retain(|machine| machine.address.is_ok());
-            let mut fleet = Fleet { target, api: Some(Kubernetes::load(lab, site)?), ..real.clone() };
+        let described = real_one.for_rehearsal(&real_one.surplus_workers(&real_one)?, &context.catalog()?)?;
+        let upgraded = Rehearsal { described, images, key: self.key.as_deref() }.run(context, |lab, site| {
+            let mut fleet = Fleet {
+                target: Target::load(lab, None, &[], site)?,
+                api: Some(Kubernetes::load(lab, site)?),
+                recovery_key: directory::read_secrets(lab)?.disk_recovery().map(Into::into),
+                ..real.clone()
+            };
             let mut report = Report::default();
             runtime()?.block_on(async {
                 fleet.check_api().await;
@@ -120,6 +117,27 @@ impl BuildArgs {
         });
         Ok(())
     }
+}
+
+/// Builds the disk images that a rehearsal begins with.
+pub(crate) fn build_for_rehearsal(
+    plan: &Plan,
+    minor: Option<&str>,
+    images: &Path,
+    context: &Context,
+    choose_lock: impl Fn(&mut BuildContext) -> Result<()>,
+) -> Result<()> {
+    let mut all = build::roles_of(plan);
+    // The lab's own programs run on this computer.
+    all.entry(Arch::NATIVE).or_default();
+    for (arch, roles) in all {
+        let components = if arch == Arch::NATIVE { Rehearsal::components()? } else { Vec::new() };
+        let order = Order { components, ..order(roles, Medium::Disk, images)? };
+        let mut older = prepare(plan, minor, arch, context)?;
+        choose_lock(&mut older)?;
+        make(&Arc::new(older), &order, &|_| ())?;
+    }
+    Ok(())
 }
 
 fn order(roles: Vec<String>, medium: Medium, out: &Path) -> Result<Order> {

@@ -66,6 +66,9 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
     fleet::cluster::git::unpack_if_stale(&args.cluster, &context.catalog()?)?;
     let plan = directory::read_plan(&args.cluster, &context.catalog()?)?;
     let settings = settings(args, &plan)?;
+    if !args.behind_gateway {
+        fleet::cluster::usage::note_export(&args.cluster);
+    }
     for problem in problems(&settings.machines, &settings.images) {
         context.progress.note(&problem);
     }

@@ -31,6 +31,7 @@ use machine_config::{MachineConfig, MachineName, Part};
 use progress::Progress;
 use trust::signing::SigningKey;
 
+use crate::cluster::copy::{self, Described};
 use crate::cluster::create::{write_admin, write_inventory};
 use crate::cluster::history::History;
 use crate::cluster::node_api::Inventory;
@@ -161,6 +162,32 @@ impl<'a> Cluster<'a> {
         self.changes_objects =
             configs.iter().any(|new| old(new).is_some_and(|old| old != manifests::of(new)));
         Ok(configs)
+    }
+
+    /// After a successful change: the next rehearsal begins with this description.
+    pub fn note_deployed(&self) -> Result<()> {
+        copy::note_deployed(&self.directory, &self.plan, &self.text)
+    }
+
+    /// The descriptions before and after the edit.
+    pub fn edit(&self) -> Result<[Described; 2]> {
+        let before = Described::deployed(&self.directory, self.around.catalog)?;
+        let (mut plan, stored) =
+            (before.plan.clone(), passwords::fill(&mut self.plan.clone(), &self.secrets.passwords)?);
+        let is_current = passwords::fill(&mut plan, &stored).is_ok()
+            && new_configs(&plan, &self.secrets, &self.current, false, Timestamp::now())
+                .is_ok_and(|new| new.is_empty());
+        if !is_current {
+            self.around.progress.note("the rehearsal begins with the last recorded description, but the latest configs differ from it");
+        }
+        Ok([before, Described { plan: self.plan.clone(), text: self.text.clone() }])
+    }
+
+    /// The newest minor version of Kubernetes among the Nodes, if the API answers.
+    pub async fn minor_version(&self) -> Result<Option<String>> {
+        let mut fleet = self.fleet(&[])?;
+        fleet.check_api().await;
+        fleet.minor_version().await
     }
 
     /// The order in which the machines get new configs, and which ones could not take part now.

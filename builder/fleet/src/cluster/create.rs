@@ -49,6 +49,8 @@ pub fn create_with(
     let paths = configs.iter().map(write).collect::<Result<_>>()?;
     write_admin(directory, plan, secrets, now)?;
     write_description(directory, plan, text)?;
+    super::copy::note_deployed(directory, plan, text)?;
+    super::usage::Usage::Labs.write(directory)?;
     // Clusters are often created in a git checkout.
     private_file::write(&directory.join(".gitignore"), b"*\n", Readers::Everybody)?;
     directory::write_secrets(directory, secrets)?;

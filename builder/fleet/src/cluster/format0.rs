@@ -77,7 +77,7 @@ pub fn back_up(directory: &Path) -> Result<()> {
     fs::rename(&partial, &backup).with_context(|| format!("making {}", backup.display()))
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     // Before the directory exists, because it is inside of `from`.
     let entries = fs::read_dir(from)?.collect::<Result<Vec<_>, _>>()?;
     private_file::make_directory(to)?;

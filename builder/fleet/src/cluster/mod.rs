@@ -6,6 +6,7 @@ pub mod admin;
 pub mod age_file;
 pub mod ca;
 pub mod config_disk;
+pub mod copy;
 pub mod create;
 pub mod description;
 pub mod differences;
@@ -26,6 +27,7 @@ pub mod secrets;
 mod subnets;
 pub mod text;
 pub mod update;
+pub mod usage;
 
 pub use description::Plan;
 pub use secrets::Secrets;

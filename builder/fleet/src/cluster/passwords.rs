@@ -10,7 +10,7 @@ use toml::de::{DeTable, DeValue};
 use super::Plan;
 
 /// Stands for a password in a description.
-const PLACEHOLDER: &str = "(in the secrets)";
+pub(super) const PLACEHOLDER: &str = "(in the secrets)";
 const KEYS: [&str; 2] = ["password", "secret-key"];
 
 /// By their use, such as `proxy`.

@@ -100,6 +100,7 @@ impl Connection {
             }
             let (sender, connection) =
                 handshake(TokioIo::new(stream.context("handshake")?)).await.context("handshake")?;
+            target.contact.iter().for_each(|contact| contact.note());
             // An error shows in the next request.
             tokio::spawn(connection);
             Ok(Self { sender, machine: machine.name.clone() })

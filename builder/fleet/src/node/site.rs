@@ -1,7 +1,6 @@
 //! Where a cluster runs. This alone decides which addresses commands may connect to.
 //!
-//! A lab often has the description of a real cluster. While it exists, commands for that cluster never connect to the real
-//! machines.
+//! A lab often has the description of a real cluster. Commands for the lab never connect to the real machines.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -19,6 +19,7 @@ use super::site::{OutsideLab, Site};
 use super::verifier::Verifier;
 use crate::cluster::git;
 use crate::cluster::node_api::{ADMIN, CA_FILE, DIRECTORY, Inventory, InventoryMachine, MACHINES_FILE};
+use crate::cluster::usage::Contact;
 
 const WARN_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
 
@@ -37,6 +38,8 @@ pub struct Target {
     pub cluster: String,
     pub machines: Vec<Machine>,
     pub tls: Arc<ClientConfig>,
+    /// None in a lab.
+    pub contact: Option<Arc<Contact>>,
     pub pools: Option<Arc<Pools>>,
 }
 
@@ -50,7 +53,7 @@ impl Target {
             .unwrap()
             .with_root_certificates(rustls::RootCertStore::empty())
             .with_no_client_auth();
-        Self { cluster: "simulated".to_owned(), machines, tls: Arc::new(tls), pools: None }
+        Self { cluster: "simulated".to_owned(), machines, tls: Arc::new(tls), contact: None, pools: None }
     }
 
     /// Reads the client files of the cluster in `cluster`, which runs at `site`. An empty `names` selects all machines.
@@ -78,6 +81,7 @@ impl Target {
             cluster: inventory.cluster.to_string(),
             machines: listed(&inventory, site),
             tls,
+            contact: (*site == Site::Real).then(|| Arc::new(Contact::new(cluster))),
             pools: None,
         };
         let needs_members = names.is_empty() || names.iter().any(|name| target.find(name).is_err());

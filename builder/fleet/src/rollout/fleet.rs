@@ -224,6 +224,13 @@ impl Fleet {
         Ok(machines)
     }
 
+    /// The newest minor version of Kubernetes among the Nodes of healthy machines.
+    pub async fn minor_version(&self) -> Result<Option<String>> {
+        let versions =
+            self.observe(None).await?.into_iter().filter_map(|machine| machine.system.ok()?.kubernetes);
+        Ok(versions.max().map(|version| format!("{}.{}", version.major, version.minor)))
+    }
+
     /// Says what a rollout would do. Fails if it could not start.
     pub async fn preview(&self, goal: &Goal) -> Result<Preview> {
         Preview::of(&self.observe(None).await?, goal)

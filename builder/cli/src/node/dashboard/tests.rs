@@ -21,6 +21,7 @@ fn state() -> State {
         .with_root_certificates(RootCertStore::empty())
         .with_no_client_auth();
     let target = Target {
+        contact: None,
         pools: None,
         cluster: "demo".to_owned(),
         machines: vec![machine("cp1", "control-plane"), machine("w1", "worker")],

@@ -37,7 +37,7 @@ pub(super) fn defrag(args: &DefragArgs, context: &Context) -> Result<()> {
     runtime()?.block_on(fleet.roll_out(&goal, change, &mut report))?;
     if context.json {
         let member = |(name, done): &(String, Defragmented)| json!({ "machine": name, "before_bytes": done.bytes_before, "after_bytes": done.bytes_after });
-        print::line(report.done.iter().map(member).collect::<Value>())?;
+        print::json(report.done.iter().map(member).collect::<Value>())?;
     }
     if let Some((name, error)) = report.failed.first() {
         bail!("defragmenting {name}: {error:#}");
@@ -59,7 +59,7 @@ pub(super) fn move_leader(args: &MoveLeaderArgs, context: &Context) -> Result<()
         .block_on(ask(&target, machine, &args.target, &request))
         .with_context(|| format!("making {} the leader", machine.name))?;
     if context.json {
-        return print::line(json!({ "leader": machine.name }));
+        return print::json(json!({ "leader": machine.name }));
     }
     print::line(format_args!("{} is the leader", machine.name))
 }

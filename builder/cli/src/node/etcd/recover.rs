@@ -36,7 +36,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     confirm(&risk, args.yes)?;
     runtime.block_on(recovery.recover(&survivor))?;
     if context.json {
-        return print::line(json!({ "recovered": name, "dropped": lost }));
+        return print::json(json!({ "recovered": name, "dropped": lost }));
     }
     print::line(format_args!(
         "{name} is the only member of etcd. Boot {others} with blank disks, or remove them from cluster.toml and apply"

@@ -48,7 +48,7 @@ The snapshot has another CA than the cluster: it is of another cluster, or from 
     confirm(&risk, args.yes || checked.is_own && !stdin().is_terminal())?;
     let Restored { members, previous } = runtime.block_on(recovery.restore(&checked))?;
     if context.json {
-        return print::line(
+        return print::json(
             json!({ "restored": members, "taken": checked.backup.taken, "previous": previous }),
         );
     }

@@ -25,12 +25,14 @@ pub struct Args {
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     ensure!(!args.file.exists(), "{} exists already", args.file.display());
+    // Nobody reads the output of a nightly job.
+    args.target.place()?.refuse_if_ambiguous()?;
     let target = members(args.target.load()?, context)?;
     let from = (&target, args.target.connect_timeout());
     let (machine, length) =
         runtime()?.block_on(snapshot::save(from, args.stored.as_deref(), &args.file, &context.progress))?;
     if context.json {
-        return print::line(json!({ "file": args.file, "machine": machine, "bytes": length }));
+        return print::json(json!({ "file": args.file, "machine": machine, "bytes": length }));
     }
     print::line(format_args!("{}: {} from {machine}", args.file.display(), bytes(length)))
 }

@@ -52,7 +52,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         runtime()?.block_on(Recovery::new(&fleet, CONNECT_TIMEOUT).drill(backup, &keys))
     })?;
     if context.json {
-        return print::line(json!(contents));
+        return print::json(json!(contents));
     }
     for (resource, count) in &contents.objects {
         print::line(format_args!("{count:>7}  {resource}"))?;

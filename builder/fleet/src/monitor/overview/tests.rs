@@ -45,8 +45,11 @@ fn cluster(names: &[&str], now: Instant) -> State {
         .with_root_certificates(rustls::RootCertStore::empty())
         .with_no_client_auth();
     let machines = names.iter().map(machine).collect();
-    let mut state =
-        State::new(&Target { cluster: "demo".to_owned(), machines, tls: tls.into(), pools: None }, true, now);
+    let mut state = State::new(
+        &Target { cluster: "demo".to_owned(), machines, tls: tls.into(), contact: None, pools: None },
+        true,
+        now,
+    );
     state.machines.iter_mut().for_each(|machine| machine.status = Some(status(Stage::Up)));
     state
 }
