@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use image_format::Digest;
 use trust::envelope::PublicKey;
 
-use crate::store::{Downloader, Store};
+use crate::store::{Downloader, Store, without_credentials};
 
 mod archive;
 mod fill;
@@ -65,7 +65,7 @@ impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(path) => path.display().fmt(f),
-            Self::Url(url) => url.fmt(f),
+            Self::Url(url) => without_credentials(url).fmt(f),
         }
     }
 }

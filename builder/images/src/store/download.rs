@@ -133,7 +133,7 @@ impl Downloader {
         loop {
             match attempt() {
                 Err(_) if attempts < ATTEMPTS => std::thread::sleep(backoff(attempts)),
-                result => return result.with_context(|| format!("downloading {url}")),
+                result => return result.with_context(|| format!("downloading {}", without_credentials(url))),
             }
             attempts += 1;
         }
@@ -150,7 +150,7 @@ impl Downloader {
             );
             Ok(())
         };
-        attempt().with_context(|| format!("downloading {url}"))
+        attempt().with_context(|| format!("downloading {}", without_credentials(url)))
     }
 
     /// Downloads a file into the store, unless it is there. Calls `progress` with the number of bytes so far.
@@ -379,5 +379,24 @@ fn remove(path: &Path) -> Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failed("removing", path)(error)),
         _ => Ok(()),
+    }
+}
+
+/// A URL for messages.
+pub fn without_credentials(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let end = rest.split('/').next().and_then(|authority| authority.rfind('@'));
+    format!("{scheme}://{}", &rest[end.map_or(0, |at| at + 1)..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_have_no_passwords() {
+        for url in ["https://ann:p@ss@cache.example/a@b", "https://cache.example/a@b"] {
+            assert_eq!(without_credentials(url), "https://cache.example/a@b");
+        }
     }
 }

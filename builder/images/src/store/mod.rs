@@ -15,7 +15,7 @@ pub mod download;
 pub mod entry;
 mod rate_limit;
 
-pub use download::{Downloader, Origin, RemoteFile};
+pub use download::{Downloader, Origin, RemoteFile, without_credentials};
 pub use entry::{Area, Entry, EntryWriter};
 
 /// Clones share the directory.
