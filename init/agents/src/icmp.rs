@@ -29,7 +29,7 @@ pub(crate) fn headers(family: Family) -> usize {
     8 + if family == Family::V4 { 20 } else { IPV6_HEADER }
 }
 
-pub(crate) fn open(family: Family) -> io::Result<UdpSocket> {
+fn open(family: Family) -> io::Result<UdpSocket> {
     match family {
         Family::V4 => node_sys::icmp::open(),
         Family::V6 => node_sys::icmp::open_v6(),
@@ -115,7 +115,7 @@ impl Exchange {
     }
 }
 
-pub(crate) fn request(family: Family, [id_high, id_low]: [u8; 2], number: u16, bytes: usize) -> Vec<u8> {
+fn request(family: Family, [id_high, id_low]: [u8; 2], number: u16, bytes: usize) -> Vec<u8> {
     let (kind, [high, low]) = (types(family).request, number.to_be_bytes());
     // The rest is zeros, which add nothing. For IPv6, the kernel replaces the sum.
     let sum = (u32::from(kind) << 8) + u32::from(u16::from_be_bytes([id_high, id_low])) + u32::from(number);
@@ -123,12 +123,6 @@ pub(crate) fn request(family: Family, [id_high, id_low]: [u8; 2], number: u16, b
     let mut message = vec![kind, 0, sum_high, sum_low, id_high, id_low, high, low];
     message.resize(bytes.saturating_sub(headers(family)) + message.len(), 0);
     message
-}
-
-/// Whether the host itself has answered a request.
-pub(crate) fn is_reply(family: Family, packet: &[u8], id: [u8; 2]) -> bool {
-    answer(family, packet, id).is_some()
-        && message(family, packet).is_some_and(|it| it.starts_with(&[types(family).reply]))
 }
 
 /// The number of the request that a packet answers.
@@ -166,7 +160,6 @@ mod tests {
         assert_eq!(answer(Family::V4, &reply, [0xff, 0xfe]), Some(7));
         assert_eq!(answer(Family::V4, &expired, [0xff, 0xfe]), Some(7));
         assert_eq!(answer(Family::V4, &reply, [1, 2]), None);
-        assert_eq!([&reply, &expired].map(|it| is_reply(Family::V4, it, [0xff, 0xfe])), [true, false]);
         assert_eq!(
             answer(Family::V4, &[header(2), sent].concat(), [0xff, 0xfe]),
             None,

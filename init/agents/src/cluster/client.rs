@@ -228,12 +228,6 @@ impl Api {
         self.request::<IgnoredAny>(Method::PATCH, path, Some(body), JSON).await.map(drop)
     }
 
-    /// Applies a strategic merge patch, which keeps the other items of lists.
-    pub(crate) async fn merge_lists(&mut self, path: &str, patch: &Value) -> Result<(), ApiError> {
-        let body = ("application/strategic-merge-patch+json", patch);
-        self.request::<IgnoredAny>(Method::PATCH, path, Some(body), JSON).await.map(drop)
-    }
-
     pub(crate) async fn create(&mut self, collection: &str, object: &Value) -> Result<Found, ApiError> {
         self.request(Method::POST, collection, Some((JSON, object)), JSON).await
     }

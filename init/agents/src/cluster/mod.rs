@@ -25,5 +25,5 @@ mod task;
 mod wanted;
 
 pub use client::ApiError;
-pub(crate) use joining::{LEASES, REQUESTS};
+pub(crate) use joining::REQUESTS;
 pub use task::{ClusterAgentError, run};

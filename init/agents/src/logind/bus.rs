@@ -62,6 +62,8 @@ pub(super) async fn announce_shutdown(connection: &Connection) -> zbus::Result<(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[tokio::test]
