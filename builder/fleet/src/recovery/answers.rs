@@ -81,11 +81,7 @@ impl Round<'_> {
             let pods = ready.get(&machine.name).map_or(&[][..], Vec::as_slice);
             self.check_node(machine, node, pods).await.with_context(|| machine.name.clone())
         };
-        stream::iter(&self.nodes.machines)
-            .map(|it| check(it))
-            .buffered(NODES_AT_ONCE)
-            .try_collect::<()>()
-            .await?;
+        stream::iter(&self.nodes.machines).map(check).buffered(NODES_AT_ONCE).try_collect::<()>().await?;
         ensure!(!ready.is_empty(), "no pod is ready");
         Ok(unready)
     }

@@ -15,7 +15,7 @@ use super::fleet::Fleet;
 use crate::kubernetes::Kubernetes;
 use crate::kubernetes::objects::Node;
 
-/// Without fast failover, Kubernetes needs 50 s.
+/// By default, Kubernetes needs 50 s.
 const NOT_READY_WITHIN: Duration = Duration::from_secs(75);
 /// Kubernetes removes the pods in rounds of 20 s.
 const GONE_WITHIN: Duration = Duration::from_secs(120);

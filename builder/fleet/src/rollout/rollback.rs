@@ -272,7 +272,7 @@ async fn select(fleet: &Fleet, last: &LastUpgrade) -> Result<BTreeSet<String>> {
             .err()
             .map(|error| format!("{}: {error:#}", machine.name))
     };
-    let checks = stream::iter(&upgraded).map(|machine| check(machine)).buffered(fan_out::CONNECTIONS_MAX);
+    let checks = stream::iter(&upgraded).map(check).buffered(fan_out::CONNECTIONS_MAX);
     problems.extend(checks.collect::<Vec<_>>().await.into_iter().flatten());
     ensure!(
         problems.is_empty(),

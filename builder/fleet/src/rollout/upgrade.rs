@@ -163,9 +163,13 @@ pub async fn roll_back(fleet: &Fleet, machine: &Machine) -> Result<String> {
     let before: Upgrade = ask(&fleet.target, machine, Verb::Upgrade).await?;
     let boot = async { ask::<Accepted>(&fleet.target, machine, Verb::UpgradeRollback).await.map(drop) };
     let needs_node = is_node_ready(fleet, machine).await;
+    // The Node may still be Ready, but a drain would wait in vain for a broken kubelet.
+    let Status { waiting_for, .. } = ask(&fleet.target, machine, Verb::Status).await?;
+    let is_broken = waiting_for.iter().any(|service| service == "kubelet" || service == "containerd");
+    let draining = Fleet { api: fleet.api.clone().filter(|_| !is_broken), ..fleet.clone() };
     let running = async || ask::<Upgrade>(&fleet.target, machine, Verb::Upgrade).await;
     let has_booted = async |_: &Status| running().await.is_ok_and(|now| now.generation != before.generation);
-    fleet
+    draining
         .restart(machine, boot, async || until_healthy(fleet, machine, needs_node, has_booted).await)
         .await?;
     let after = running().await?;
