@@ -32,6 +32,7 @@ jobs:
           - inspect
           - install
           - ipv6
+          - labs
           - lifecycle
           - lost-nodes
           - minor-versions
@@ -41,6 +42,7 @@ jobs:
           - plugins
           - pools
           - relocation
+          - restores
           - rolling-upgrades
     uses: ./.github/workflows/xtask.yml
     with:

@@ -25,6 +25,7 @@ mod install;
 mod ipv6;
 mod kernel_modules;
 mod kexec;
+mod labs;
 mod lifecycle;
 mod lost_nodes;
 mod minor_versions;
@@ -35,6 +36,7 @@ mod plugins;
 mod pools;
 mod release;
 mod relocation;
+mod restores;
 mod rolling_upgrades;
 mod tpm;
 
@@ -73,6 +75,7 @@ fn on_uml() -> Vec<Vec<Trial>> {
         install::trials(),
         ipv6::trials(),
         kernel_modules::trials(),
+        labs::trials(),
         lifecycle::trials(),
         lost_nodes::trials(),
         minor_versions::trials(),
@@ -82,6 +85,7 @@ fn on_uml() -> Vec<Vec<Trial>> {
         plugins::trials(),
         pools::trials(),
         relocation::trials(),
+        restores::trials(),
         rolling_upgrades::trials(),
     ]
 }

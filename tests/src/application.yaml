@@ -18,6 +18,8 @@ spec:
           imagePullPolicy: Never
           # Without a probe, a new pod gets requests before it listens.
           readinessProbe: { tcpSocket: { port: 8080 }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 30 }
+          # Other nodes send requests until their kube-proxy knows that the pod stops.
+          lifecycle: { preStop: { sleep: { seconds: 5 } } }
           # Without a request, the pod gets no CPU time while others start.
           resources: { requests: { cpu: 100m } }
 ---

@@ -193,17 +193,18 @@ fn a_cluster_directory_in_place_of_a_lab_name_is_refused_and_kept() {
 struct RealMachines(Vec<TcpListener>);
 
 impl RealMachines {
-    fn new(scene: &Scene) -> Self {
+    /// Tests run at the same time, so each has its own `subnet`.
+    fn new(scene: &Scene, subnet: &str) -> Self {
         // Machines refuse loopback addresses of other servers.
         let is_own = |line: &&str| !line.starts_with("resolvers") && !line.starts_with("time-servers");
         let demo: Vec<&str> = fleet::cluster::examples::DEMO.lines().filter(is_own).collect();
-        let demo = demo.join("\n").replace("10.77.0.", "127.77.0.");
+        let demo = demo.join("\n").replace("10.77.0.", subnet);
         fs::write(scene.path("real.toml"), demo).unwrap();
         let key = scene.path("keys/config.key");
         let new =
             scene.slipway(&["cluster", "new", "real.toml", "-o", "real", "--key", key.to_str().unwrap()]);
         assert!(new.status.success(), "{new:?}");
-        let addresses = (10..14).flat_map(|host| [7443, 6443].map(|port| format!("127.77.0.{host}:{port}")));
+        let addresses = (10..14).flat_map(|host| [7443, 6443].map(|port| format!("{subnet}{host}:{port}")));
         let listen = |address| {
             let listener = TcpListener::bind(address).unwrap();
             listener.set_nonblocking(true).unwrap();
@@ -223,7 +224,7 @@ impl RealMachines {
 #[test]
 fn commands_for_a_labs_cluster_never_connect_to_the_real_machines() {
     let scene = Scene::new();
-    let real = RealMachines::new(&scene);
+    let real = RealMachines::new(&scene, "127.77.0.");
     let up = ["lab", "up", "t", "--driver", "uml", "--cluster", "real", "--only", "lb1", "--no-wait"];
     assert!(scene.slipway(&up).status.success());
     let status = ["status", "--cluster", "real", "--timeout", "0.2"];
@@ -261,4 +262,34 @@ fn commands_for_a_labs_cluster_never_connect_to_the_real_machines() {
         assert!(text.contains(expected), "{command:?}: {text}");
         real.assert_no_connection(&command.join(" "));
     }
+}
+
+#[test]
+fn a_lab_changes_a_directory_only_until_its_configs_are_handed_out() {
+    let scene = Scene::new();
+    let real = RealMachines::new(&scene, "127.78.0.");
+    let run = |words: &str| {
+        let output = scene.slipway(&Vec::from_iter(words.split(' ')));
+        [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap()).concat()
+    };
+    let renewal_changes = |directory: &str| {
+        let config = || fs::read(scene.path(directory).join("machines/w1.slipway")).unwrap();
+        let (before, printed) = (config(), run("cluster renew real --key keys/config.key --json"));
+        (config() != before, printed.contains("target: lab t\n") && printed.contains(r#""lab":"t""#))
+    };
+    run("lab up t --driver uml --cluster real --only lb1 --no-wait");
+    // Commands need no time to find that the machines of a stopped lab do not answer.
+    let files = ["lab.json", "up.json"].map(|name| scene.path("state/slipway/labs/t").join(name));
+    let kept = files.each_ref().map(|path| fs::read(path).unwrap());
+    run("lab down t");
+    fs::create_dir_all(scene.path("state/slipway/labs/t")).unwrap();
+    files.iter().zip(kept).for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+
+    assert_eq!(renewal_changes("real"), (true, true));
+    run("config disk w1 --cluster real");
+    assert_eq!(renewal_changes("real"), (false, true));
+    assert_eq!(renewal_changes("real/lab/cluster.made"), (true, true));
+    assert!(run("etcd snapshot backup.db --cluster real").contains("for the real machines, add --no-lab"));
+    assert!(run("version --cluster real/lab/cluster.made --no-lab").contains("has no real machines"));
+    real.assert_no_connection("commands for a copy");
 }

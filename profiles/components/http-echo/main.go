@@ -1,6 +1,7 @@
 // Command http-echo is an HTTP server for tests in pods. It can also fetch a URL from
 // inside a pod: `http-echo get URL`, or `http-echo time URL` for the latency.
-// `http-echo watch URL` logs failed requests, and `http-echo spin` keeps all CPUs busy.
+// `http-echo watch URL` and `http-echo connect SERVICE...` log failures, and
+// `http-echo spin` keeps all CPUs busy.
 package main
 
 import (
@@ -47,10 +48,12 @@ func main() {
 		fmt.Printf("new connections %v, a kept one %v\n", latency(args[1], false), latency(args[1], true))
 	case len(args) == 2 && args[0] == "watch":
 		watch(args[1])
+	case len(args) > 1 && args[0] == "connect":
+		connect(args[1:])
 	case len(args) == 1 && args[0] == "spin":
 		spin()
 	default:
-		fmt.Fprintln(os.Stderr, "usage: http-echo [get URL | time URL | watch URL | spin]")
+		fmt.Fprintln(os.Stderr, "usage: http-echo [get URL | time URL | watch URL | connect SERVICE... | spin]")
 		os.Exit(2)
 	}
 }

@@ -57,8 +57,13 @@ impl Team {
     }
 
     fn start() -> Result<Self> {
-        let team =
-            Self { cluster: Cluster::boot(&format!("{SINGLE}{REGISTRY}"))?, homes: tempfile::tempdir()? };
+        let team = Self {
+            cluster: Cluster::boot_with(
+                &format!("{SINGLE}{REGISTRY}"),
+                &["--driver", &cli::driver(), "--lab-only"],
+            )?,
+            homes: tempfile::tempdir()?,
+        };
         for person in ["Ann", "Bob", "CI"] {
             fs::create_dir(team.home(person))?;
             fs::write(

@@ -56,8 +56,7 @@ fn with_cilium() -> Result<()> {
     }
     let disks = Vec::from_iter(disks.iter().map(String::as_str));
     // The control plane gets no agent of Cilium, so it must run no pods.
-    let description =
-        description("kube-proxy = false\nfast-failover = false").replace("'single'", "'stacked'");
+    let description = description("kube-proxy = false").replace("'single'", "'stacked'");
     // Emulated machines would pull the image for more than five minutes, so the workers change their driver after that.
     let cluster = &Cluster::boot_with(&description, &[&disks[..], &["--driver=uml"]].concat())?;
     wait::until("the Nodes exist", TIMEOUT, || {

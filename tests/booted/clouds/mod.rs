@@ -77,7 +77,6 @@ fn controller() -> Result<()> {
 fn guides() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let cluster = &boot(&directory.path().join("images"))?;
-    let client = Client::admin(&cluster.files());
     calico::install(cluster, calico::Routing::Vxlan)?;
     resize(cluster, &["1"])?;
     let [first] = members(cluster)?;
@@ -105,7 +104,6 @@ fn guides() -> Result<()> {
         "{refusal:?}"
     );
     application.kubectl("delete deployment/app daemonset/watch")?;
-    let log = client.text(&["logs", "failover", "--node", "cp1,cp2,cp3"])?;
 
     let before = cluster.node_ready(&first, TIMEOUT)?;
     let path = cluster.files().join("cluster.toml");
@@ -120,7 +118,6 @@ fn guides() -> Result<()> {
     )?;
     println!("{}", cli::run(rolling_upgrade::upgrade(cluster, &updates))?);
     ensure!(rebooted(cluster, &before)?["spec"]["providerID"] == before["spec"]["providerID"]);
-    ensure!(!log.contains("nodes cannot reach the API"), "{log}");
     Ok(())
 }
 

@@ -482,7 +482,8 @@ fn stopped_machines(shared: &Shared) -> Result<()> {
     for result in &results {
         let name = text(result, "machine")?;
         let is_stopped = stopped.contains(&name);
-        ensure!(result["error"].is_string() == is_stopped, "{result}");
+        let is_silent = result["error"].as_str().is_some_and(|error| error.contains("no answer within 8 s"));
+        ensure!(is_silent == is_stopped, "{result}");
         ensure!(is_stopped || result["reply"]["stage"] == "up", "{result}");
     }
     ensure!(results.len() == 4, "{results:?}");

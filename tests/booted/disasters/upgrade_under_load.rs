@@ -28,7 +28,7 @@ fn three_machines() -> Result<()> {
     three_nodes::healthy(&cluster)
 }
 
-/// Upgrades one machine and takes that back. Unlike the Deployment `web`, this application stops at once and has no budget.
+/// Upgrades one machine and takes that back. Unlike the Deployment `web`, this application has no budget.
 fn no_request_fails(cluster: &Cluster, update: &Path) -> Result<()> {
     // Two nodes have no room for both: CoreDNS would preempt a pod.
     cluster.kubectl(&["scale", "deployment/web", "--replicas=0"])?;

@@ -8,13 +8,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use e2e::api::Client;
+use e2e::application::Application;
 use e2e::checkout::{add_broken_service, copy_checkout};
 use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
 use e2e::console::{UP, restart};
 use e2e::descriptions::encrypted;
 use e2e::machine::Setup;
-use e2e::{shared, wait};
+use e2e::{changes, diary, rolling_upgrade, shared, wait};
 use libtest_mimic::Trial;
 use serde_json::{Value, json};
 
@@ -53,7 +55,11 @@ pub fn trials() -> Vec<Trial> {
         shared::alone(&name, move || test(commit, description))
     };
     let refusal = shared::alone("earlier_releases::an_encrypted_machine_refuses_its_update", old_update);
-    RELEASES.map(trial).into_iter().chain([refusal]).collect()
+    let cluster = shared::alone(
+        "earlier_releases::a_cluster_of_fa05ca76_upgrades_and_returns_with_running_pods",
+        running_pods,
+    );
+    RELEASES.map(trial).into_iter().chain([refusal, cluster]).collect()
 }
 
 /// The sources and the `slipway` program of the release.
@@ -141,7 +147,9 @@ fn test(commit: &str, description: &str) -> Result<()> {
 
     let description = fs::read_to_string(release.root.join(description));
     let description = description.context("reading the description of a cluster")?;
-    let options = ["--driver", "uml", "--boot", "disk", "--images", &images, "--timeout", "900"];
+    // The release's own command uses the directory, too.
+    let options =
+        ["--driver", "uml", "--boot", "disk", "--images", &images, "--timeout", "900", "--lab-only"];
     let cluster = Cluster::boot_made(&description, &options, |description, files| {
         release.slipway(&["cluster", "new", description, "--output", files])
     })?;
@@ -192,6 +200,44 @@ fn test(commit: &str, description: &str) -> Result<()> {
     let renewed = data(&cluster)?;
     refused(&[&["upgrade", &broken], &of_machine[..]].concat(), "went back to version")?;
     ensure!(data(&cluster)? == renewed, "the failed upgrade has changed {renewed}");
+    Ok(())
+}
+
+/// With several nodes, containerd has recorded a wrapper of runc for each container. Today's images lack it.
+fn running_pods() -> Result<()> {
+    let (release, work) = (Release::build("fa05ca76")?, tempfile::tempdir()?);
+    let images = text(&work.path().join("images"));
+    release.slipway(&["build", "single", "worker", "--artifact", "disk", "--out", &images])?;
+    cli::run(["build", "--component", "kernel-um", "--component", "kubectl", "--out", &images])?;
+    let updates = rolling_upgrade::build(&work.path().join("today"), &["single", "worker"], &[])?;
+    let description = diary::description().replace("[kubernetes]", "[kubernetes]\nfast-failover = true");
+    let options = ["--driver", "uml", "--boot", "disk", "--images", &images, "--timeout", "900"];
+    let without_w2 = description.rsplit_once("[[machine]]").unwrap_or_default().0;
+    let cluster = &Cluster::boot_made(without_w2, &options, |description, files| {
+        release.slipway(&["cluster", "new", description, "--output", files])
+    })?;
+    let (client, application) =
+        (Client::admin(&cluster.files()), Application::start(|words| cli::command(words), cluster.lab(), 2)?);
+    let works = |lease_seconds: u64| {
+        application.settle()?;
+        // These pods stay on their node during a drain, so they have containers of the other version.
+        application.kubectl("delete pods --selector=app=watch --timeout=2m")?;
+        ensure!(
+            cluster
+                .kubectl(&["get", "--raw", "/api/v1/nodes/w1/proxy/configz"])?
+                .contains(&format!("DurationSeconds\":{lease_seconds}"))
+        );
+        application.settle().map(drop)
+    };
+    application.settle()?;
+    cli::run(rolling_upgrade::upgrade(cluster, &updates))?;
+    // The release has left the key out of the configs.
+    changes::change(cluster, &["apply"])?;
+    works(12)?;
+    client.text(&["rollback", "--all"])?;
+    works(40)?;
+    let printed = client.text(&["shutdown", "--all"])?;
+    ensure!(printed.contains("its version cannot confirm"), "{printed}");
     Ok(())
 }
 

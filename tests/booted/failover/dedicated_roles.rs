@@ -15,9 +15,7 @@ use e2e::failover::{TIMEOUT, VIRTUAL_ADDRESSES, machine_up, owner_among};
 use e2e::outage::{self, Gaps};
 use e2e::process::Process;
 use e2e::{changes, cli, shared, wait};
-use jiff::Timestamp;
 use libtest_mimic::{Failed, Trial};
-use serde_json::Value;
 
 use super::rollouts;
 
@@ -327,7 +325,6 @@ fn lost_worker(cluster: &Cluster) -> Result<()> {
     let lost = node()?;
     cluster.power("kill", &lost)?;
     let killed = Instant::now();
-    all_control_planes_vote(cluster, &lost)?;
     let next = wait::until("the pod runs elsewhere", TIMEOUT, || {
         let next = node()?;
         ensure!(next != lost, "it runs on {lost}, which has no power");
@@ -338,20 +335,4 @@ fn lost_worker(cluster: &Cluster) -> Result<()> {
     cluster.power("start", &lost)?;
     machine_up(cluster, &lost)?;
     cluster.node_ready(&lost, TIMEOUT).map(drop)
-}
-
-/// The suite `lost-nodes` has only one control plane, which decides without a vote.
-fn all_control_planes_vote(cluster: &Cluster, lost: &str) -> Result<()> {
-    let time = |value: &Value| value.as_str()?.parse::<Timestamp>().ok();
-    wait::until(&format!("the control planes agree that {lost} is lost"), TIMEOUT, || {
-        let lease = cluster.get(&["lease", lost, "--namespace=kube-node-lease"])?;
-        let renewed = time(&lease["spec"]["renewTime"]).context("the Lease has no time")?;
-        for voter in ["cp1", "cp2", "cp3"] {
-            let vote = &lease["metadata"]["annotations"][format!("{voter}.slipway/silent-since")];
-            ensure!(time(vote) == Some(renewed), "{voter} has not voted: {lease}");
-        }
-        let conditions = cluster.get(&["node", lost])?["status"]["conditions"].to_string();
-        ensure!(conditions.contains("answers no control plane"), "{conditions}");
-        Ok(())
-    })
 }

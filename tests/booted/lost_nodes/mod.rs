@@ -1,6 +1,9 @@
-//! Applications go on when a node fails or reboots, and healthy pods stay.
+//! Applications go on when a node fails or reboots, and only Kubernetes decides about their pods.
 //!
-//! The tests share a cluster with one control plane, and run in order.
+//! Most tests share a cluster with one control plane, and run in order.
+
+mod leaders;
+mod shutdown;
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -11,12 +14,11 @@ use e2e::application::Application;
 use e2e::cluster::Cluster;
 use e2e::nodes::rebooted;
 use e2e::wait::{self, TIMEOUT};
-use e2e::{changes, cli, shared};
+use e2e::{changes, cli, connections, diary, shared};
+use jiff::Timestamp;
 use libtest_mimic::Trial;
+use serde_json::json;
 
-/// Longer than Kubernetes waits for a node.
-const LONG: Duration = Duration::from_secs(70);
-const OUR_VERDICT: &str = "answers no control plane";
 const STATEFUL: &str = "
 apiVersion: apps/v1
 kind: StatefulSet
@@ -36,14 +38,16 @@ struct Scene {
 }
 
 impl Scene {
-    /// Waits until the Node is not Ready, and returns the reason.
-    fn verdict(&self, node: &str) -> Result<String> {
-        let query = r#"jsonpath={.status.conditions[?(@.status=="Unknown")].message}"#;
-        wait::until(&format!("{node} is lost"), TIMEOUT, || {
-            let message = self.cluster.kubectl(&["get", "node", node, "--output", query])?;
-            ensure!(!message.is_empty(), "it is Ready");
-            Ok(message)
-        })
+    /// Waits until Kubernetes has marked the Node as lost, and returns that time.
+    fn lost(&self, node: &str) -> Result<Timestamp> {
+        let query = r#"jsonpath={.status.conditions[?(@.type=="Ready")]}"#;
+        let ready = wait::until(&format!("{node} is lost"), TIMEOUT, || {
+            let ready: serde_json::Value =
+                self.cluster.kubectl(&["get", "node", node, "--output", query])?.parse()?;
+            ensure!(ready["status"] == "Unknown", "{ready}");
+            Ok(ready)
+        })?;
+        Ok(serde_json::from_value(ready["lastTransitionTime"].clone())?)
     }
 
     fn database_on(&self, node: &str) -> Result<()> {
@@ -60,22 +64,29 @@ pub fn trials() -> Vec<Trial> {
         Trial::test(format!("lost_nodes::{name}"), move || shared::run(module_path!(), boot, test))
     };
     vec![
-        trial("no_request_fails_while_a_worker_reboots_with_or_without_a_drain", reboots),
-        trial("pods_leave_a_lost_worker_and_a_stateful_one_follows_on_request", lost_worker),
-        trial("a_worker_serves_again_after_its_cable_was_out", cable),
-        trial("no_pod_leaves_its_service_while_the_api_is_away", api_away),
-        trial("one_key_leaves_lost_workers_to_kubernetes", slow_links),
+        trial("no_request_fails_while_a_drained_worker_reboots", reboots),
+        trial("connections_avoid_a_lost_worker_and_a_stateful_pod_follows_on_request", lost_worker),
+        trial("a_cut_off_primary_fences_itself_first_and_a_singleton_stays", cable),
+        trial("the_controller_manager_keeps_running_while_the_api_is_away", api_away),
+        trial("a_database_stops_before_its_critical_storage", |it| shutdown::storage_order(&it.cluster)),
+        trial("the_preset_finds_and_replaces_sooner", preset),
+        trial("a_shutdown_waits_for_a_slow_database_and_names_killed_pods", |it| {
+            shutdown::slow_database(&it.cluster)
+        }),
+        trial("a_silent_machine_does_not_count_as_shut_down", |it| shutdown::unconfirmed(&it.cluster)),
+        shared::alone("lost_nodes::leaders::one_leads_through_pauses_and_cuts_by_default", || {
+            leaders::test("")
+        }),
+        shared::alone("lost_nodes::leaders::one_leads_through_pauses_and_cuts_with_the_preset", || {
+            leaders::test("fast-failover = true")
+        }),
     ]
 }
 
-fn description() -> String {
-    let single = include_str!("../../../profiles/examples/single.toml").replace("metrics-server = true", "");
-    let worker = |n| format!("[[machine]]\nname = 'w{n}'\nrole = 'worker'\naddress = '10.77.0.1{n}'\n");
-    format!("{single}{}{}", worker(1), worker(2))
-}
-
 fn boot() -> Result<Scene> {
-    let cluster = Cluster::boot_with(&description(), &["--driver", &cli::driver(), "--timeout", "600"])?;
+    let cluster =
+        Cluster::boot_with(&diary::description(), &["--driver", &cli::driver(), "--timeout", "600"])?;
+    diary::prepare(&cluster)?;
     let application = Application::start(|words| cli::command(words), cluster.lab(), 3)?;
     Ok(Scene { cluster, application })
 }
@@ -91,7 +102,8 @@ fn reboots(Scene { cluster, application }: &Scene) -> Result<()> {
             rebooted(cluster, &before)?;
             application.kubectl("uncordon w1").map(drop)
         })?;
-        ensure!(noticed.replaced.is_some() && noticed.failures.is_empty(), "{noticed:?}");
+        // Without a drain, the kubelet reports a pod only after its end.
+        ensure!(noticed.replaced.is_some() && (noticed.failures.is_empty() || !is_drained), "{noticed:?}");
     }
     Ok(())
 }
@@ -104,15 +116,14 @@ fn lost_worker(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
     let client = Client::admin(&cluster.files());
     let refusal = |words: &[&str]| anyhow::Ok(String::from_utf8(client.attempt(words)?.stderr)?);
     ensure!(refusal(&["out-of-service", "w1", "--yes"])?.contains("w1 is on"));
-    let noticed = application.during(&["w1"], || {
-        cluster.power("kill", "w1")?;
-        ensure!(scene.verdict("w1")?.contains(OUR_VERDICT));
-        application.kubectl("wait deployment/app --for jsonpath={.status.readyReplicas}=2")?;
-        application
-            .kubectl("wait deployment/app --for jsonpath={.status.readyReplicas}=3 --timeout 2m")
-            .map(drop)
+    application.during(&["w1"], || {
+        let shares @ [two, three, _] =
+            connections::measure(application, ["w1", "w2", "s1"], || cluster.power("kill", "w1"))?;
+        println!("good and all attempts with two and three endpoints, and of DNS: {shares:?}");
+        // Five independent choices give 96.9 and 99.6 %. Kubernetes alone gives 50 and 67 %.
+        ensure!(two.percent() > 94.0 && three.percent() > 98.5, "{shares:?}");
+        scene.lost("w1").map(drop)
     })?;
-    ensure!(!noticed.failures.is_empty(), "the clients have not used w1");
     ensure!(cluster.get(&["pod", "db-0"])?["metadata"]["deletionTimestamp"].is_null());
     let question = refusal(&["out-of-service", "w1"])?;
     ensure!(question.contains("default/db-0") && question.contains("--yes"), "{question}");
@@ -126,37 +137,71 @@ fn lost_worker(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
     application.kubectl("delete statefulset db").map(drop)
 }
 
-/// The kubelet takes back what the control plane has written.
+/// CloudNativePG promotes a replica when the primary is not Ready, and relies on its liveness probe to stop it before.
 fn cable(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
-    application.settle()?;
+    let mut primary = diary::workload("StatefulSet", "primary", "w2", &["0"]);
+    primary["spec"]["template"]["spec"]["containers"][0]["livenessProbe"] =
+        json!({ "tcpSocket": { "host": "10.77.0.10", "port": 6443 }, "timeoutSeconds": 2 });
+    let mut singleton = diary::workload("Deployment", "single", "w2", &["0"]);
+    singleton["spec"]["strategy"] = json!({ "type": "Recreate" });
+    [primary, singleton].iter().try_for_each(|workload| diary::start(cluster, workload))?;
+    let pods = || application.kubectl("get pods --selector=app=single --output=name");
+    let before = pods()?;
     cluster.fault("w2", &["cut"])?;
-    ensure!(scene.verdict("w2")?.contains(OUR_VERDICT));
+    sleep(Duration::from_secs(45));
+    let lost = scene.lost("w2")?.as_duration().as_secs_f64();
     cluster.fault("w2", &["--clear"])?;
-    application.settle().map(drop)
-}
-
-fn api_away(scene: &Scene) -> Result<()> {
-    let client = Client::admin(&scene.cluster.files());
-    let noticed = scene.application.during(&[], || {
-        client.reply("s1", &["services", "stop", "kube-apiserver"])?;
-        sleep(LONG);
-        client.reply("s1", &["services", "start", "kube-apiserver"]).map(|_| sleep(LONG))
-    })?;
-    ensure!(noticed.failures.is_empty(), "{noticed:?}");
-    let status = client.reply("s1", &["status"])?;
-    ensure!(status["services_good"] == status["services_wanted"], "{status}");
+    application.settle()?;
+    let entries = diary::read(cluster, "primary", &["w2"])?;
+    let fenced =
+        entries.iter().find(|entry| entry.what == "SIGTERM").context("the primary has not stopped")?.time;
+    let (margin, after) = (lost - fenced, pods()?);
+    application.kubectl("delete statefulset/primary deployment/single")?;
+    ensure!(
+        margin > 0.0 && after == before,
+        "fenced {margin:.0} s before it was not Ready; {before} became {after}"
+    );
     Ok(())
 }
 
-fn slow_links(scene @ Scene { cluster, .. }: &Scene) -> Result<()> {
+fn api_away(Scene { cluster, .. }: &Scene) -> Result<()> {
+    let client = Client::admin(&cluster.files());
+    let events = || {
+        anyhow::Ok(
+            client
+                .lines("s1", &["events"])?
+                .iter()
+                .filter(|it| it["service"] == "kube-controller-manager" && it["to"] == "stopping")
+                .count(),
+        )
+    };
+    let before = events()?;
+    client.reply("s1", &["services", "stop", "kube-apiserver"])?;
+    sleep(Duration::from_secs(30));
+    client.reply("s1", &["services", "start", "kube-apiserver"])?;
+    cluster.node_ready("s1", TIMEOUT)?;
+    ensure!(events()? == before, "the controller manager was restarted");
+    Ok(())
+}
+
+fn preset(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
     changes::describe(
         cluster,
-        &description().replace("[kubernetes]", "[kubernetes]\nfast-failover = false"),
+        &diary::description().replace("[kubernetes]", "[kubernetes]\nfast-failover = true"),
     )?;
     changes::change(cluster, &["apply"])?;
-    scene.application.settle()?;
-    cluster.power("kill", "w2")?;
-    let verdict = scene.verdict("w2")?;
-    ensure!(verdict.contains("Kubelet stopped posting") && !verdict.contains(OUR_VERDICT), "{verdict}");
-    Ok(())
+    // Only new pods get the shorter toleration.
+    application.kubectl("delete pods --selector=app=app")?;
+    let noticed = application.during(&["w2"], || {
+        let killed = cluster.power("kill", "w2").map(|()| Timestamp::now())?;
+        println!("w2 is not Ready after {:#}", scene.lost("w2")?.duration_since(killed));
+        application.kubectl("wait deployment/app --for jsonpath={.status.readyReplicas}=2")?;
+        // By default, this takes five minutes.
+        application
+            .kubectl("wait deployment/app --for jsonpath={.status.readyReplicas}=3 --timeout 3m")
+            .map(drop)
+    })?;
+    ensure!(noticed.replaced.is_some(), "{noticed:?}");
+    cluster.power("start", "w2")?;
+    application.settle().map(drop)
 }

@@ -21,7 +21,7 @@ use crate::run::slipway;
 pub const ADDRESS: &str = "10.77.0.240";
 const INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// For a pod of a lost worker. Kubernetes alone needs six minutes.
+/// For a pod of a worker that reboots. Those of a lost one need six minutes.
 const REPLACED_WITHIN: Duration = Duration::from_secs(40);
 
 const COLUMNS: [&str; 6] =

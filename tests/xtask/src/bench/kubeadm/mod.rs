@@ -14,11 +14,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use e2e::wait;
+use e2e::application::Application;
+use e2e::{connections, wait};
 use lab::{LabDir, LabSpec};
 use serde_json::{Map, Value};
 
-use super::ha::application::Observer;
 use super::ha::events::{EVENTS, Lab};
 use super::ha::load::{Load, Series};
 use super::ha::{measure_all, seconds};
@@ -114,15 +114,18 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
     wait_until_ready(lab)?;
     add("first power-on to all nodes Ready, s", power_on.elapsed().as_secs().to_string());
     if args.lost_worker {
-        let observer = Observer::start(lab, 2, false)?;
-        let observation = observer.begin(lab)?;
-        lab.machine("kill", "w1")?;
-        sleep(IDLE);
-        let [failed, last, ..] = observer.end(lab, observation)?.0.map(Option::unwrap_or_default);
-        add(
-            "a worker loses power: failed requests to a Service; the last one, s",
-            format!("{failed}; {last:.1}"),
-        );
+        let application = Application::start(slipway, &lab.name, 2)?;
+        application.settle()?;
+        let dns =
+            "get pods --namespace=kube-system --selector=k8s-app=kube-dns --output=jsonpath={..nodeName}";
+        add("nodes with CoreDNS", application.kubectl(dns)?);
+        let shares = connections::measure(&application, ["w1", "w2", "cp2"], || lab.machine("kill", "w1"))?;
+        for (what, share) in ["TCP, 2 endpoints", "TCP, 3 endpoints", "DNS"].into_iter().zip(shares) {
+            add(
+                &format!("w1 loses power: success within 5 s: {what}"),
+                format!("{:.1} % of {}", share.percent(), share.1),
+            );
+        }
         return Ok(());
     }
     if !args.only_upgrade {
