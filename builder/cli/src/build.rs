@@ -33,7 +33,7 @@ pub struct Args {
     #[command(flatten)]
     kubernetes: KubernetesArgs,
     /// Use the `kernel-arguments`, extensions and lock of the cluster in this directory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
     /// `x86-64`, or `arm64` for images in OUT/ROLE-arm64. Default: x86-64; with --cluster and no role, those of its machines
     #[arg(long)]

@@ -91,7 +91,7 @@ struct Fill {
     #[command(flatten)]
     kubernetes: build::KubernetesArgs,
     /// Use the extensions and lock file of the cluster in this directory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
     /// Architecture of the components: `x86-64` or `arm64`
     #[arg(long, default_value_t)]

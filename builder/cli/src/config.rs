@@ -252,7 +252,9 @@ fn open(path: &Path, trusted: &Trusted) -> Result<Verified> {
 fn parse(payload: &[u8], path: &Path) -> Result<MachineConfig> {
     let text =
         std::str::from_utf8(payload).with_context(|| format!("{}: refused: not UTF-8", path.display()))?;
-    MachineConfig::parse(text).with_context(|| format!("{}: refused", path.display()))
+    let refused = || format!("{}: refused", path.display());
+    machine_config::nesting::check(text).with_context(refused)?;
+    MachineConfig::parse(text).with_context(refused)
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub struct Args {
     #[arg(long, default_value_t)]
     arch: Arch,
     /// Use the lock of the cluster in this directory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
     /// Also write the sources to this file, such as `sources.tar.zst`
     #[arg(short, long, value_name = "FILE")]

@@ -19,7 +19,7 @@ const EXIT_PARTLY: u8 = 3;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Renew `slipway.lock` in this cluster's directory. Default: `profiles/slipway.lock` of the checkout
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
     /// Leave this as it is: `kubernetes`, `etcd`, `containerd`, `runc`, `go`, or a component such as `kernel`
     #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "cluster")]

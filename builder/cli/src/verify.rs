@@ -18,7 +18,7 @@ pub struct Args {
     #[command(flatten)]
     kubernetes: build::KubernetesArgs,
     /// Cluster that the image was built for, if it was given to `slipway build`
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
     /// Public key that the image trusts. Default: all of `~/.config/slipway/keys`
     #[arg(long = "trust-key", value_name = "FILE.pub")]

@@ -14,6 +14,7 @@ pub mod log;
 pub mod mac;
 pub mod machine;
 pub mod name;
+pub mod nesting;
 mod network;
 pub mod newer;
 pub mod node_label;

@@ -1,11 +1,16 @@
-//! Durations in service specs: text with a unit such as `"250ms"` or `"2min"`, in jiff's grammar.
+//! Durations that people type: text with a unit such as `"250ms"`, `"2min"` or `"1d"`, in jiff's grammar.
 
 use std::fmt;
 use std::time::Duration;
 
-use jiff::SignedDuration;
+use jiff::{SignedDuration, SpanRelativeTo};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// A day has 24 hours. Months and years have no fixed length, and are refused.
+pub fn parse(text: &str) -> Option<SignedDuration> {
+    text.parse::<jiff::Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
+}
 
 /// A duration of 0 to 49 days in milliseconds. Binary formats store the number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,8 +52,11 @@ impl<'de> Deserialize<'de> for Span {
             return u32::deserialize(deserializer).map(Self);
         }
         let text = String::deserialize(deserializer)?;
-        let span: SignedDuration =
-            text.parse().map_err(|error| D::Error::custom(format!("{text:?} is not a duration: {error}")))?;
+        let span = parse(&text).ok_or_else(|| {
+            D::Error::custom(format!(
+                "{text:?} is not a duration: expected a number with ms, s, m, h, d or w"
+            ))
+        })?;
         u32::try_from(span.as_millis())
             .map(Self)
             .map_err(|_| D::Error::custom(format!("{text:?} is out of range: 0 to 49 days")))
@@ -89,5 +97,10 @@ mod tests {
             let text = toml::to_string(&Holder { wait: span }).unwrap();
             assert_eq!(toml::from_str::<Holder>(&text).unwrap().wait, span, "{text}");
         }
+    }
+
+    #[test]
+    fn days_are_written_as_hours_for_older_machines() {
+        assert_eq!(read("'1d 12h'").unwrap().to_string(), "36h");
     }
 }

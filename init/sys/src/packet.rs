@@ -6,10 +6,12 @@ use std::mem::size_of_val;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, socket_with, sockopt};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
 
 const ETHERTYPE_IPV4: u16 = 0x0800;
 const ALL_ETHERTYPES: u16 = 3;
+/// A VLAN tag follows the two MAC addresses.
+const TAG_OFFSET: usize = 12;
 /// The kernel lowers it to `net.core.rmem_max`.
 const CAPTURE_BUFFER: usize = 4 << 20;
 
@@ -32,6 +34,7 @@ impl Capture {
         let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
         sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(timeout))?;
         sockopt::set_socket_recv_buffer_size(&socket, CAPTURE_BUFFER)?;
+        report_tags(&socket)?;
         bind(&socket, interface, ALL_ETHERTYPES)?;
         Ok(Self(socket))
     }
@@ -39,17 +42,31 @@ impl Capture {
     /// Returns the length of the next frame, which may exceed `buffer`, and whether the interface has sent it. None after
     /// the timeout.
     pub fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<(usize, bool)>> {
-        match rustix::net::recvfrom(&self.0, buffer, RecvFlags::TRUNC) {
-            Ok((_, length, from)) => {
-                let kind = from.map(|from| {
-                    // SAFETY: a packet socket returns a `sockaddr_ll`, and the storage is large enough and aligned.
-                    unsafe { (*from.as_ptr().cast::<libc::sockaddr_ll>()).sll_pkttype }
-                });
-                Ok(Some((length, kind == Some(libc::PACKET_OUTGOING))))
+        // SAFETY: these C structs have only integers and pointers, for which zero is valid.
+        let (mut message, mut from, mut control): (libc::msghdr, libc::sockaddr_ll, Control) =
+            unsafe { std::mem::zeroed() };
+        let mut data = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
+        (message.msg_name, message.msg_namelen) = ((&raw mut from).cast(), length(&from));
+        (message.msg_iov, message.msg_iovlen) = (&raw mut data, 1);
+        (message.msg_control, message.msg_controllen) = ((&raw mut control).cast(), length(&control) as _);
+        // SAFETY: the pointers and lengths in `message` describe `from`, `buffer` and `control`, which outlive the call.
+        let received = unsafe { libc::recvmsg(self.0.as_raw_fd(), &raw mut message, libc::MSG_TRUNC) };
+        let Ok(mut size) = usize::try_from(received) else {
+            let error = io::Error::last_os_error();
+            return match error.kind() {
+                io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => Ok(None),
+                _ => Err(error),
+            };
+        };
+        if let Some(tag) = control.tag() {
+            size += tag.len();
+            let end = size.min(buffer.len());
+            if let Some(rest) = buffer.get_mut(TAG_OFFSET..end).filter(|rest| rest.len() >= tag.len()) {
+                rest.rotate_right(tag.len());
+                rest[..tag.len()].copy_from_slice(&tag);
             }
-            Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => Ok(None),
-            Err(error) => Err(error.into()),
         }
+        Ok(Some((size, from.sll_pkttype == libc::PACKET_OUTGOING)))
     }
 
     /// Frames that the kernel has dropped since the last call, because the buffer was full.
@@ -68,6 +85,39 @@ impl Capture {
         };
         if result < 0 { Err(io::Error::last_os_error()) } else { Ok(counts.tp_drops) }
     }
+}
+
+/// The only control message that a capture asks for.
+#[repr(C)]
+struct Control {
+    header: libc::cmsghdr,
+    data: libc::tpacket_auxdata,
+}
+
+impl Control {
+    /// The VLAN tag as it is on the wire.
+    fn tag(&self) -> Option<[u8; 4]> {
+        let libc::tpacket_auxdata { tp_status, tp_vlan_tpid, tp_vlan_tci, .. } = self.data;
+        let has_tag =
+            self.header.cmsg_type == libc::PACKET_AUXDATA && tp_status & libc::TP_STATUS_VLAN_VALID != 0;
+        has_tag.then(|| ((u32::from(tp_vlan_tpid) << 16) | u32::from(tp_vlan_tci)).to_be_bytes())
+    }
+}
+
+/// The kernel takes the outer VLAN tag out of a frame, and reports it only in a control message.
+fn report_tags(socket: &OwnedFd) -> io::Result<()> {
+    let on: libc::c_int = 1;
+    // SAFETY: the pointer and length describe `on`, which the kernel copies during the call.
+    let result = unsafe {
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            libc::SOL_PACKET,
+            libc::PACKET_AUXDATA,
+            (&raw const on).cast(),
+            length(&on),
+        )
+    };
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 fn attach_filter(socket: &OwnedFd, port: u16) -> io::Result<()> {
@@ -124,4 +174,36 @@ fn bind(socket: &OwnedFd, interface: u32, ethertype: u16) -> io::Result<()> {
 
 fn length<T>(value: &T) -> libc::socklen_t {
     libc::socklen_t::try_from(size_of_val(value)).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::process::Command;
+
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    const LOOPBACK: u32 = 1;
+
+    #[test]
+    fn captured_frames_keep_their_vlan_tags() {
+        // The thread gets a network namespace of its own.
+        let test = std::thread::spawn(|| {
+            let up = || Command::new("ip").args(["link", "set", "lo", "up"]).status();
+            if unshare(CloneFlags::CLONE_NEWNET).is_err() || up().is_err() {
+                return writeln!(io::stdout(), "\nSKIPPED: no network namespace, or no ip").unwrap();
+            }
+            let capture = Capture::open(LOOPBACK, Duration::from_secs(10)).unwrap();
+            for tags in [&[][..], &[0x81, 0, 0x20, 7], &[0x81, 0, 0, 0], &[0x88, 0xa8, 0, 5, 0x81, 0, 0, 7]] {
+                let frame = [&[2; TAG_OFFSET][..], tags, &[0x88, 0xb5], &[9; 50]].concat();
+                rustix::io::write(&capture.0, &frame).unwrap();
+                let mut buffer = [0; 100];
+                let (size, is_sent) = capture.receive(&mut buffer).unwrap().unwrap();
+                assert_eq!((&buffer[..size], is_sent), (&frame[..], false));
+            }
+        });
+        test.join().unwrap();
+    }
 }

@@ -234,6 +234,11 @@ fn debugs(cluster: &Cluster) -> Result<()> {
 
     let on_worker = cli::run(["debug", "w2", &image, "--cluster", &files, "--", "ls", "/host/usr/bin"])?;
     ensure!(on_worker.contains("kubelet"), "{on_worker}");
+    let log = "/var/log/audit/kube-apiserver.log";
+    expect(cluster, false, &format!("read {log} --node cp1"), &format!("-- cat /host{log}"))?;
+    let events =
+        cli::run(["debug", "cp1", &image, "--cluster", &files, "--", "cat", &format!("/host{log}")])?;
+    ensure!(events.contains("audit.k8s.io/v1"), "Kubernetes' audit log has no events");
     allow("2020-01-01")?;
     expect(cluster, false, &format!("debug w2 {image}"), "were allowed until 2020-01-01")?;
     expect(cluster, true, "status --node w2 --json", "admin ran the debug container")?;

@@ -233,8 +233,7 @@ pub(super) fn since(text: &str) -> Result<String, String> {
     if let Ok(moment) = text.parse::<jiff::Timestamp>() {
         return Ok(moment.to_string());
     }
-    let ago: jiff::SignedDuration =
-        text.parse().map_err(|_| "expected a time, or a duration such as 10m".to_owned())?;
+    let ago = machine_config::span::parse(text).ok_or("expected a time, or a duration such as 10m or 2d")?;
     let moment = jiff::Timestamp::now().checked_sub(ago.abs()).map_err(|error| error.to_string())?;
     Ok(moment.to_string())
 }

@@ -286,3 +286,17 @@ fn an_unsatisfied_dependency_is_reported_with_its_tool_set() {
     let text = refused(archive.fixture.run(&["lock"]));
     assert!(text.contains("tool set cc") && text.contains("libc6 (>= 3)"), "{text}");
 }
+
+#[test]
+fn a_mirror_needs_neither_xz_nor_files_by_hash() {
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(PACKAGES.as_bytes()).unwrap();
+    for (name, list) in [("Packages.gz", gzip.finish().unwrap()), ("Packages", PACKAGES.into())] {
+        let Archive { fixture, key } = Archive::signed();
+        let release = release("trixie", &list, "").replace("Packages.xz", name);
+        fixture.mirror.put("dists/trixie/InRelease", sign(&release, &key).as_bytes());
+        fixture.mirror.put(&format!("dists/trixie/main/binary-amd64/{name}"), &list);
+        succeeded(fixture.run(&["lock"]));
+        assert_eq!(Lock::load(&fixture.lock_path()).unwrap().packages().len(), 3);
+    }
+}

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use images::profile::Catalog;
 use machine_config::machine::Header;
-use machine_config::{MachineConfig, MachineName};
+use machine_config::{MachineConfig, MachineName, nesting};
 use trust::envelope::{self, PublicKey};
 use trust::signing::SigningKey;
 
@@ -52,7 +52,7 @@ pub fn read_secrets(directory: &Path) -> Result<Secrets> {
 fn parse_secrets(bytes: &[u8]) -> Result<Secrets> {
     // The whole error would quote the file.
     let message = |error: toml::de::Error| explain(anyhow!("{}", error.message()));
-    let mut secrets = toml::from_slice(bytes).map_err(message)?;
+    let mut secrets = nesting::from_str(str::from_utf8(bytes)?).map_err(message)?;
     format0::convert_secrets(&mut secrets);
     secrets.try_into().map_err(message)
 }
@@ -69,7 +69,7 @@ fn explain(error: Error) -> Error {
 pub fn is_outdated(directory: &Path) -> bool {
     let secrets = fs::read_to_string(directory.join(SECRETS)).ok();
     secrets
-        .and_then(|text| toml::from_str(&text).ok())
+        .and_then(|text| nesting::from_str(&text).ok())
         .is_some_and(|secrets| format0::has_old_secrets(&secrets))
 }
 
@@ -132,7 +132,11 @@ pub fn read_serial(directory: &Path, machine: &MachineName) -> Option<u64> {
 pub fn read_header(directory: &Path, name: &MachineName) -> Option<Header> {
     let bytes = fs::read(config_path(directory, name)).ok()?;
     let config = envelope::verify(&bytes, &[envelope::signer(&bytes).ok()?]).ok()?;
-    toml::from_slice::<toml::Table>(config.payload()).ok()?.remove("header")?.try_into().ok()
+    nesting::from_str::<toml::Table>(str::from_utf8(config.payload()).ok()?)
+        .ok()?
+        .remove("header")?
+        .try_into()
+        .ok()
 }
 
 /// Reads the latest config of each machine, including machines that are no longer in the plan.

@@ -33,7 +33,7 @@ pub fn convert_secrets(secrets: &mut Table) {
 /// Returns the payload of a machine config with today's fields. All machines need a new config afterwards, because the
 /// cluster's ID is missing.
 pub fn convert_config(payload: &str) -> Result<Option<String>, toml::de::Error> {
-    let mut config: Table = toml::from_str(payload)?;
+    let mut config: Table = machine_config::nesting::from_str(payload)?;
     let role = config.get("role").and_then(Value::as_table).and_then(|role| role.keys().next().cloned());
     let (Some(Value::Table(header)), Some(role)) = (config.get_mut("header"), role) else { return Ok(None) };
     if header.contains_key("cluster-id") {

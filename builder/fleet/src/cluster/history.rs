@@ -29,7 +29,7 @@ impl History {
         let reading = || format!("reading {}", path.display());
         match fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
-            text => toml::from_str(&text.with_context(reading)?).with_context(reading),
+            text => machine_config::nesting::from_str(&text.with_context(reading)?).with_context(reading),
         }
     }
 

@@ -67,7 +67,7 @@ impl Target {
         let path = directory.join(MACHINES_FILE);
         let text = std::fs::read_to_string(&path)
             .with_context(|| format!("reading {} (slipway cluster new writes it)", path.display()))?;
-        let inventory: Inventory = toml::from_str(&text)
+        let inventory: Inventory = machine_config::nesting::from_str(&text)
             .map_err(|error| anyhow!("{error}"))
             .with_context(|| format!("reading {}", path.display()))?;
         let name = match identity {

@@ -86,7 +86,7 @@ impl Support<'_> {
 
 /// Adds the secrets of the description, its manifests and `secrets.toml`.
 fn add_own_secrets(cluster: &Path, known: &mut Known) -> Result<()> {
-    let description: Value = toml::from_str(&text::read(&cluster.join(directory::PLAN))?)
+    let description: Value = machine_config::nesting::from_str(&text::read(&cluster.join(directory::PLAN))?)
         .map_err(|error| anyhow!("{}", error.message()))?;
     known.add_from(&description);
     let manifests = &description["manifests"];

@@ -1,11 +1,16 @@
 //! Reads `Packages` files: the packages of a suite.
 
+use std::io;
+
 use anyhow::{Context as _, Result, ensure};
 use debversion::Version;
 
 use super::relation::{Relation, parse};
 use crate::lock::LockedPackage;
 use crate::profile::Suite;
+
+/// The names of a package list, smallest file first.
+pub const FILES: [&str; 3] = ["Packages.xz", "Packages.gz", "Packages"];
 
 #[derive(Debug, Clone)]
 pub struct Candidate {
@@ -22,6 +27,15 @@ impl Candidate {
     /// `Pre-Depends` and `Depends`.
     pub fn depends(&self) -> Result<Vec<Vec<Relation>>> {
         parse(&self.depends)
+    }
+}
+
+/// `name` is one of [`FILES`].
+pub fn decompress(name: &str, file: impl io::Read) -> io::Result<String> {
+    match name.rsplit('.').next() {
+        Some("xz") => io::read_to_string(liblzma::read::XzDecoder::new_multi_decoder(file)),
+        Some("gz") => io::read_to_string(flate2::read::MultiGzDecoder::new(file)),
+        _ => io::read_to_string(file),
     }
 }
 

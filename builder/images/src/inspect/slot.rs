@@ -54,7 +54,7 @@ impl SlotReport {
         for (path, inode) in tree.list()? {
             if path.as_str() == IMAGE_FILE {
                 let text = String::from_utf8(tree.read(&path, &inode)?).context("reading image.toml")?;
-                image = Some(toml::from_str(&text).context("parsing image.toml")?);
+                image = Some(machine_config::nesting::from_str(&text).context("parsing image.toml")?);
             }
             files.push(Entry {
                 path: path.to_string(),

@@ -206,20 +206,27 @@ impl<'a> Archive<'a> {
         }
         let mut candidates = Vec::new();
         for &area in AREAS.iter().chain(self.more_areas) {
-            let list = release.file(&format!("{area}/binary-{arch}/Packages.xz"));
-            // Archives of one's own often have only `main`.
-            if area != "main" && list.is_err() {
+            let directory = format!("{area}/binary-{arch}");
+            let listed = |name| Some((name, release.file(&format!("{directory}/{name}")).ok()?));
+            let Some((file_name, (digest, size))) = index::FILES.into_iter().find_map(listed) else {
+                // Archives of one's own often have only `main`.
+                anyhow::ensure!(
+                    area != "main",
+                    "InRelease does not list {directory}/{}",
+                    index::FILES.join(" or ")
+                );
                 continue;
-            }
-            let (digest, size) = list?;
-            // Mirrors keep files under their digest while an update replaces the plain names.
-            let path = format!("dists/{suite}/{area}/binary-{arch}/by-hash/SHA256/{digest}");
-            let name = format!("package list of {suite}/{area}");
-            let list = RemoteFile { urls: urls(&path), name, digest, size };
+            };
+            // Debian's mirrors keep files under their digest while an update replaces the plain names. By default,
+            // aptly has only the plain names. Each server is asked for both, because the next may be unreachable.
+            let [by_hash, plain] = [&format!("by-hash/SHA256/{digest}"), file_name]
+                .map(|name| urls(&format!("dists/{suite}/{directory}/{name}")));
+            let urls = by_hash.into_iter().zip(plain).flat_map(<[String; 2]>::from).collect();
+            let list = RemoteFile { urls, name: format!("package list of {suite}/{area}"), digest, size };
             self.downloader.fetch(&list, &|_| ())?;
             let blob = self.store.blob(&list.name, &digest)?;
             let file = std::fs::File::open(&blob).with_context(|| format!("opening {}", blob.display()))?;
-            let packages = std::io::read_to_string(liblzma::read::XzDecoder::new_multi_decoder(file))
+            let packages = index::decompress(file_name, file)
                 .with_context(|| format!("decompressing {}", blob.display()))?;
             candidates.extend(index::read(suite, &packages)?);
         }

@@ -224,6 +224,7 @@ pub(crate) fn read(path: &Path) -> Result<String, ProfileError> {
 
 /// Parses a profile. `path` is for error messages.
 pub(crate) fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, ProfileError> {
+    machine_config::nesting::check(text).map_err(|error| at(path, text, error.offset, error.to_string()))?;
     toml::from_str(text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
         at(path, text, offset, error.message().trim().to_owned())

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use node_api::inspect::{CaptureRequest, Protocol};
 
-const VLAN: u16 = 0x8100;
+/// 802.1Q and 802.1ad.
+const VLANS: [u16; 2] = [0x8100, 0x88a8];
 const ARP: u16 = 0x0806;
 const IPV4: u16 = 0x0800;
 const IPV6: u16 = 0x86dd;
@@ -29,7 +30,7 @@ pub(super) fn keeps(request: &CaptureRequest, frame: &[u8]) -> bool {
 
 /// `bytes` begin with the frame's type.
 fn fields(mut bytes: &[u8]) -> Option<Fields> {
-    while word(bytes, 0)? == VLAN {
+    while VLANS.contains(&word(bytes, 0)?) {
         bytes = bytes.get(4..)?;
     }
     let packet = bytes.get(2..)?;
@@ -77,10 +78,17 @@ where
 mod tests {
     use super::*;
 
-    /// TCP from 10.0.0.1:40000 to 10.0.0.2, in a VLAN.
+    /// TCP from 10.0.0.1:40000 to 10.0.0.2, with two VLAN tags.
     fn segment(port: u16) -> Vec<u8> {
         let ip = [0x45, 0, 0, 40, 0, 0, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2];
-        [&[0; 12][..], &[0x81, 0, 0, 7, 8, 0], &ip, &40000_u16.to_be_bytes(), &port.to_be_bytes()].concat()
+        [
+            &[0; 12][..],
+            &[0x88, 0xa8, 0, 5, 0x81, 0, 0, 7, 8, 0],
+            &ip,
+            &40000_u16.to_be_bytes(),
+            &port.to_be_bytes(),
+        ]
+        .concat()
     }
 
     #[test]

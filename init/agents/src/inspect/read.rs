@@ -66,14 +66,13 @@ fn resolve(root: &Path, path: &Path) -> std::io::Result<Option<(PathBuf, Access)
 
 pub(super) fn read(root: &Path, asked: &str) -> Result<Contents, String> {
     let failed = |error: std::io::Error| format!("reading {asked}: {error}");
-    let refusal = || format!("{asked} is not among the allowed paths: slipway read / lists them");
     let relative =
         Path::new(asked).strip_prefix("/").map_err(|_| format!("{asked} does not begin with /"))?;
     let (real, access) = match resolve(root, &root.join(relative)) {
-        Ok(found) => found.ok_or_else(refusal)?,
+        Ok(found) => found.ok_or_else(|| refusal(asked))?,
         // The error must not tell which other files exist.
         Err(error) if access(relative) == Access::Read && !asked.contains("..") => return Err(failed(error)),
-        Err(_) => return Err(refusal()),
+        Err(_) => return Err(refusal(asked)),
     };
     // A link that has appeared since the check makes this fail.
     let file = node_sys::no_links::open(&real).map_err(failed)?;
@@ -89,6 +88,22 @@ pub(super) fn read(root: &Path, asked: &str) -> Result<Contents, String> {
         true => Err(format!("{asked} has more than {} MiB", READ_BYTES_MAX >> 20)),
         false => Ok(Contents::File(STANDARD.encode(bytes))),
     }
+}
+
+/// Names the command that can read a log.
+fn refusal(asked: &str) -> String {
+    let is_below = |directory| Path::new(asked).starts_with(directory);
+    let hint = if is_below("/var/log/audit") {
+        "Kubernetes' audit log can contain Secrets, so it needs an admin and a debug container: \
+         slipway debug MACHINE IMAGE -- cat /host/var/log/audit/kube-apiserver.log"
+    } else if is_below(node_common::paths::AUDIT_LOG) {
+        "use slipway audit-log"
+    } else if is_below("/var/log") {
+        "use slipway logs for services, and kubectl logs for pods"
+    } else {
+        "slipway read / lists them"
+    };
+    format!("{asked} is not among the allowed paths: {hint}")
 }
 
 fn list(root: &Path, directory: &Path) -> std::io::Result<Vec<String>> {
@@ -160,5 +175,16 @@ mod tests {
         let root = machine();
         fs::File::create(root.path().join("etc/x")).unwrap().set_len(READ_BYTES_MAX + 1).unwrap();
         assert!(read(root.path(), "/etc/x").unwrap_err().contains("more than 4 MiB"));
+    }
+
+    #[test]
+    fn the_refusal_of_a_log_names_the_command_that_reads_it() {
+        for (path, command) in [
+            ("/var/log/audit/kube-apiserver.log", "slipway debug"),
+            ("/state/audit-log", "slipway audit-log"),
+            ("/var/log/pods", "kubectl logs"),
+        ] {
+            assert!(read(machine().path(), path).unwrap_err().contains(command), "{path}");
+        }
     }
 }

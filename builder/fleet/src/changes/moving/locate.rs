@@ -24,7 +24,7 @@ impl Cluster<'_> {
     }
 
     fn read_list(&self, file: &str) -> Option<Inventory> {
-        toml::from_str(&fs::read_to_string(self.list(file)).ok()?).ok()
+        machine_config::nesting::from_str(&fs::read_to_string(self.list(file)).ok()?).ok()
     }
 
     /// Makes this command use the addresses at which machines answer. Returns the running config of each.

@@ -9,6 +9,7 @@ use std::ops::Range;
 use ipnet::IpNet;
 use machine_config::host::bare_host;
 use machine_config::link::MACHINES;
+use machine_config::nesting;
 use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue, Deserializer};
@@ -19,6 +20,8 @@ use super::explain::{explain, explain_syntax};
 /// Parses a description.
 pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<(T, Positions), PlanError> {
     let text = plain(text);
+    nesting::check(&text)
+        .map_err(|error| PlanError::at(&text, Some(error.offset..error.offset), error.to_string()))?;
     let refuse = |error: &toml::de::Error, message| PlanError::at(&text, error.span(), message);
     let mut document =
         DeTable::parse(&text).map_err(|error| refuse(&error, explain_syntax(&text, &error)))?;
@@ -40,7 +43,9 @@ pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<(T, Positions), Pl
 /// Replaces characters that word processors and web pages put in the place of spaces and quotes.
 fn plain(text: &str) -> String {
     let mut text = text.to_owned();
-    while let Err(error) = DeTable::parse(&text) {
+    while nesting::check(&text).is_ok()
+        && let Err(error) = DeTable::parse(&text)
+    {
         let at = error.span().map_or(0, |span| span.start);
         let start = text.get(..at).and_then(|before| before.rfind('\n')).map_or(0, |end| end + 1);
         let line = text.get(start..).unwrap_or_default().split('\n').next().unwrap_or_default();

@@ -47,7 +47,7 @@ impl LockedCrate {
 
 /// The crates that `members` depend on, for all platforms, because cargo resolves for all of them.
 pub fn closure(lock: &str, members: &[&Member]) -> Result<Vec<LockedCrate>> {
-    let lock: LockFile = toml::from_str(lock).context("reading Cargo.lock")?;
+    let lock: LockFile = machine_config::nesting::from_str(lock).context("reading Cargo.lock")?;
     let mut by_name: BTreeMap<&str, Vec<&LockEntry>> = BTreeMap::new();
     for entry in &lock.package {
         by_name.entry(&entry.name).or_default().push(entry);

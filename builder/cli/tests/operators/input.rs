@@ -1,0 +1,64 @@
+//! Files, durations and variables that operators write.
+
+use clap::CommandFactory as _;
+
+use crate::office::{Office, SINGLE, has};
+
+#[test]
+fn deeply_nested_toml_is_refused_in_each_kind_of_file() {
+    let office = Office::new();
+    let deep = format!("{}a=1{}\n", format!("{}a={{", "a.".repeat(70)).repeat(70), "}".repeat(70));
+    office.write("deep.toml", &deep);
+    office.write("settings.toml", &format!("{SINGLE}[config.containerd]\n{deep}"));
+    office.write("extended.toml", &format!("{SINGLE}[system]\nextensions = ['deep.toml']"));
+    for script in [
+        "slipway cluster new settings.toml",
+        "slipway cluster new extended.toml",
+        "slipway config sign deep.toml --output signed",
+        "slipway audit image --accepted deep.toml --offline",
+        "cp deep.toml prod/secrets.toml; slipway cluster kubeconfig --cluster prod",
+        "cp deep.toml prod/node-api/machines.toml; slipway status --cluster prod",
+    ] {
+        has(&office.exits(1, script), "nested more than 32 levels");
+    }
+}
+
+#[test]
+fn deeply_nested_yaml_is_refused_also_through_aliases() {
+    let office = Office::new();
+    office.write("own.toml", &format!("manifests = ['own.yaml']\n{SINGLE}"));
+    let nested = |levels, inner: &str| format!("{}{inner}{}", "[".repeat(levels), "]".repeat(levels));
+    let aliases = (1..60).map(|n| format!("a{n}: &a{n} {}\n", nested(50, &format!("*a{}", n - 1))));
+    for text in [format!("a: {}", nested(200, "1")), format!("a0: &a0 1\n{}", String::from_iter(aliases))] {
+        office.write("own.yaml", &text);
+        has(&office.exits(1, "slipway cluster new own.toml").to_lowercase(), "depth");
+    }
+}
+
+#[test]
+fn durations_may_have_days_but_no_months() {
+    let office = Office::new();
+    let every = |status, time| {
+        office.write("own.toml", &format!("{SINGLE}[etcd]\nsnapshot-every = '{time}'"));
+        office.exits(status, "slipway cluster new own.toml --dry-run")
+    };
+    every(0, "1d");
+    has(&every(1, "1 month"), "expected a number with ms, s, m, h, d or w");
+    has(&office.exits(1, "slipway logs --since 2d"), "no cluster is selected");
+}
+
+#[test]
+fn each_option_for_a_cluster_reads_the_variable() {
+    fn without(command: &clap::Command) -> Vec<String> {
+        let own =
+            command.get_arguments().filter(|it| it.get_long() == Some("cluster") && it.get_env().is_none());
+        // The variable often names production, of which a lab should not boot a copy unasked.
+        let below = command.get_subcommands().filter(|it| it.get_name() != "lab").flat_map(without);
+        own.map(|_| command.get_name().to_owned()).chain(below).collect()
+    }
+    has(
+        &Office::new().exits(1, "SLIPWAY_CLUSTER=prod slipway build --arch arm64 --offline"),
+        "no machine of prod",
+    );
+    assert_eq!(without(&slipway::Cli::command()), [""; 0]);
+}
