@@ -149,7 +149,8 @@ fn print_table(findings: &[Finding], shows_unfixed: bool) -> Result<()> {
         findings.iter().partition(|it| it.accepted.is_some());
     let shown: Vec<&Finding> =
         open.iter().copied().filter(|it| shows_unfixed || it.remedy == Remedy::Rebuild).collect();
-    let mut table = Table::new(&["PACKAGE", "INSTALLED", "FIXED", "VULNERABILITIES", "AFFECTED"], []);
+    let mut table =
+        Table::new(&["PACKAGE", "INSTALLED", "FIXED", "SEVERITY", "VULNERABILITIES", "AFFECTED"], []);
     for row in
         shown.chunk_by(|a, b| (a.remedy, &a.package, &a.installed) == (b.remedy, &b.package, &b.installed))
     {
@@ -157,10 +158,18 @@ fn print_table(findings: &[Finding], shows_unfixed: bool) -> Result<()> {
         let needs = if row[0].remedy == Remedy::NewerSlipway { ", with a newer Slipway" } else { "" };
         let (ids, affected) =
             (some(row.iter().map(|it| &it.id)), some(row.iter().flat_map(|it| &it.affected)));
+        let severity = row.iter().map(|it| it.severity).max().unwrap_or_default();
         table.row(
-            [&row[0].package, &row[0].installed, &format!("{fixed}{needs}"), &ids, &affected]
-                .map(Into::into)
-                .into(),
+            [
+                row[0].package.as_str(),
+                &row[0].installed,
+                &format!("{fixed}{needs}"),
+                severity.into(),
+                &ids,
+                &affected,
+            ]
+            .map(Into::into)
+            .into(),
         );
     }
     if !shown.is_empty() {

@@ -9,7 +9,7 @@ use debversion::Version;
 use serde::Deserialize;
 use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
 
-use super::{Match, feeds};
+use super::{Match, Severity, feeds};
 use crate::sbom::installed::Installed;
 
 /// Every release has vulnerabilities in it. A feed without them is incomplete.
@@ -26,6 +26,7 @@ struct Release {
     status: String,
     /// `0` if the release was never affected.
     fixed_version: Option<String>,
+    urgency: Option<String>,
 }
 
 type Tracker = BTreeMap<String, BTreeMap<String, Vulnerability>>;
@@ -72,7 +73,7 @@ fn find<'a>(feed: &[u8], packages: &[&'a Installed]) -> Result<Vec<Match<'a>>> {
             package.release
         );
         let installed = version(&package.version)?;
-        for (id, Release { status, fixed_version }) in of(&package.name, package.release) {
+        for (id, Release { status, fixed_version, urgency }) in of(&package.name, package.release) {
             let fixed = fixed_version.as_deref().filter(|_| status == "resolved");
             let is_fixed = |fixed| anyhow::Ok(fixed == "0" || installed >= version(fixed)?);
             if !fixed.map_or(Ok(false), is_fixed).with_context(|| id.clone())? {
@@ -80,6 +81,7 @@ fn find<'a>(feed: &[u8], packages: &[&'a Installed]) -> Result<Vec<Match<'a>>> {
                     package,
                     id: id.clone(),
                     aliases: Vec::new(),
+                    severity: urgency.as_deref().map(Severity::of_debian).unwrap_or_default(),
                     fixed: fixed.map(str::to_owned),
                 });
             }

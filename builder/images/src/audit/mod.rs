@@ -4,6 +4,7 @@ pub mod accepted;
 mod debian;
 pub mod feeds;
 mod osv;
+mod severity;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,6 +13,7 @@ use anyhow::{Context as _, Result};
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
+pub use self::severity::Severity;
 use crate::lock::own::UPSTREAMS;
 use crate::sbom::installed::{Ecosystem, Installed};
 
@@ -36,6 +38,7 @@ pub struct Finding {
     pub installed: String,
     pub id: String,
     pub aliases: Vec<String>,
+    pub severity: Severity,
     pub fixed: Option<String>,
     /// Machines or images.
     pub affected: BTreeSet<String>,
@@ -49,6 +52,7 @@ struct Match<'a> {
     package: &'a Installed,
     id: String,
     aliases: Vec<String>,
+    severity: Severity,
     fixed: Option<String>,
 }
 
@@ -72,7 +76,7 @@ pub fn audit(
             Ecosystem::Debian => debian::matches(&path, &packages),
             ecosystem => osv::matches(&path, ecosystem, &packages, now.checked_sub(max_age)?),
         };
-        for Match { package, id, aliases, fixed } in
+        for Match { package, id, aliases, severity, fixed } in
             matches.with_context(|| format!("reading {}", path.display()))?
         {
             findings.push(Finding {
@@ -84,6 +88,7 @@ pub fn audit(
                 accepted: None,
                 id,
                 aliases,
+                severity,
                 fixed,
             });
         }

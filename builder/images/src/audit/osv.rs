@@ -9,12 +9,17 @@ use jiff::{SignedDuration, Timestamp};
 use semver::Version;
 use serde::Deserialize;
 
-use super::Match;
+use super::{Match, Severity};
 use crate::sbom::installed::{Ecosystem, Installed};
 
 const ADVISORY_BYTES_MAX: u64 = 8 << 20;
 /// Both databases change every week. After this time, a mirror has stopped following them.
 const QUIET_MAX: SignedDuration = SignedDuration::from_hours(90 * 24);
+/// Go's database files some advisories of a program under its repository, which is in no binary's list of modules.
+const REPOSITORIES: [(&str, &str); 2] = [
+    ("go.etcd.io/etcd/server/v3", "go.etcd.io/etcd/v3"),
+    ("k8s.io/kubernetes", "github.com/kubernetes/kubernetes"),
+];
 
 #[derive(Debug, Deserialize)]
 struct Advisory {
@@ -23,6 +28,13 @@ struct Advisory {
     withdrawn: Option<String>,
     aliases: Option<Vec<String>>,
     affected: Option<Vec<Affected>>,
+    severity: Option<Vec<Rating>>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Rating {
+    /// A CVSS vector.
+    score: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -33,6 +45,14 @@ struct Affected {
     #[serde(default)]
     versions: Vec<String>,
     database_specific: Option<Specific>,
+    ecosystem_specific: Option<GoSpecific>,
+}
+
+#[derive(Debug, Deserialize)]
+struct GoSpecific {
+    /// Releases that are no versions of the module, such as those of etcd before 3.5.
+    #[serde(default)]
+    custom_ranges: Vec<Range>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -110,22 +130,36 @@ impl Advisory {
     fn about<'a>(&self, package: &'a Installed) -> Result<Option<Match<'a>>> {
         let is_relevant = |affected: &&Affected| {
             let notice = affected.database_specific.as_ref().and_then(|it| it.informational.as_deref());
-            affected.package.name == package.name && notice.is_none_or(|notice| notice == "unsound")
+            let names = (package.name.as_str(), affected.package.name.as_str());
+            (names.0 == names.1 || REPOSITORIES.contains(&names))
+                && notice.is_none_or(|notice| notice == "unsound")
         };
         for affected in
             self.affected.iter().flatten().filter(is_relevant).filter(|_| self.withdrawn.is_none())
         {
             let installed = version(&package.version)?;
             let mut fix = affected.versions.contains(&package.version).then_some(None);
-            for range in affected.ranges.iter().filter(|range| range.kind != "GIT") {
+            for range in affected.ranges_for(package).iter().filter(|range| range.kind != "GIT") {
                 fix = range.fix(&installed)?.or(fix);
             }
             if let Some(fixed) = fix {
                 let aliases = self.aliases.clone().unwrap_or_default();
-                return Ok(Some(Match { package, id: self.id.clone(), aliases, fixed }));
+                let ratings = self.severity.iter().flatten().filter_map(|it| Severity::of_cvss(&it.score));
+                let severity = ratings.max().unwrap_or_default();
+                return Ok(Some(Match { package, id: self.id.clone(), aliases, severity, fixed }));
             }
         }
         Ok(None)
+    }
+}
+
+impl Affected {
+    /// An advisory that was fixed before a repository had its module lists all versions, and the true ones beside them.
+    fn ranges_for(&self, package: &Installed) -> &[Range] {
+        let is_open =
+            self.ranges.iter().all(|range| matches!(&range.events[..], [Event::Introduced(at)] if at == "0"));
+        let custom = self.ecosystem_specific.as_ref().map_or(&[][..], |it| &it.custom_ranges);
+        if is_open && self.package.name != package.name && !custom.is_empty() { custom } else { &self.ranges }
     }
 }
 

@@ -65,7 +65,8 @@ fn split_string(data: &[u8]) -> Option<(&[u8], &[u8])> {
     None
 }
 
-/// Parses lines `dep PATH VERSION SUM`. A line `=> PATH VERSION SUM` replaces the one before it.
+/// Parses lines `dep PATH VERSION SUM`, and `mod …` for the module of the main package.
+/// A line `=> PATH VERSION SUM` replaces the one before it.
 fn parse_modules(text: &str) -> Vec<Module> {
     let mut modules = Vec::new();
     for line in text.lines() {
@@ -79,7 +80,9 @@ fn parse_modules(text: &str) -> Vec<Module> {
             sum: words.next().unwrap_or_default().to_owned(),
         };
         match kind {
-            "dep" => modules.push(module),
+            // Slipway's own modules have no version.
+            "mod" if version == "(devel)" => {}
+            "mod" | "dep" => modules.push(module),
             "=>" => {
                 modules.pop();
                 modules.push(module);
@@ -134,5 +137,11 @@ mod tests {
         for length in 0..whole.len() {
             assert_eq!(parse(&whole[..length]), None, "{length}");
         }
+    }
+
+    #[test]
+    fn the_module_of_the_main_package_is_listed() {
+        let modules = parse_modules("mod\tgithub.com/opencontainers/runc\tv1.5.3\th1:s\n");
+        assert_eq!(Vec::from_iter(modules.iter().map(|it| &it.version)), ["v1.5.3"]);
     }
 }

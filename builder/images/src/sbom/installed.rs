@@ -7,6 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{DEBIAN, RELEASES, SOURCE_PREFIX};
 
+/// Components whose own module can be missing in the SBOMs of Slipway 0.3, which machines still run.
+const MAIN_MODULES: [(&str, &str); 5] = [
+    ("cni-plugins", "github.com/containernetworking/plugins"),
+    ("containerd", "github.com/containerd/containerd/v2"),
+    ("nvidia-ctk", "github.com/NVIDIA/nvidia-container-toolkit"),
+    ("runc", "github.com/opencontainers/runc"),
+    ("volumes", "github.com/rancher/local-path-provisioner"),
+];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ecosystem {
@@ -66,6 +75,11 @@ impl Document {
             let (name, version) =
                 source.with_context(|| format!("{} has no source package", package.name))?;
             add(Ecosystem::Debian, name, version);
+        }
+        for package in of_kind("SPDXRef-component-") {
+            if let Some((_, module)) = MAIN_MODULES.iter().find(|(name, _)| *name == package.name) {
+                add(Ecosystem::Go, module, &package.version_info);
+            }
         }
         of_kind("SPDXRef-go-").for_each(|package| add(Ecosystem::Go, &package.name, &package.version_info));
         of_kind("SPDXRef-crate-")
