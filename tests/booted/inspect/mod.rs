@@ -42,7 +42,7 @@ const SECRETS: &str = r#"
 apiVersion: v1
 kind: Secret
 metadata: { name: planted }
-stringData: { value: PLANTED-secret }
+stringData: { value: PLANTED-secret, username: default, host: 10.77.0.1 }
 ---
 apiVersion: v1
 kind: Pod
@@ -53,6 +53,8 @@ spec:
     - name: runs
       image: slipway.local/http-echo:1
       env: [{ name: ANY, value: PLANTED-variable }]
+      # It never ends, so the kubelet logs its command.
+      readinessProbe: { exec: { command: [/http-echo, watch, "http://127.0.0.1:8080/PLANTED-probe"] } }
     - name: fails
       image: slipway.local/http-echo:1
       command: [/PLANTED-secret]
@@ -292,6 +294,9 @@ fn support(cluster: &Cluster) -> Result<()> {
     wait::until("a container has failed with the Secret in its message", TIMEOUT, || {
         holds(cluster.kubectl(&["get", "events"])?.contains("PLANTED-secret"))
     })?;
+    wait::until("the kubelet has logged the command of a probe", TIMEOUT, || {
+        expect(cluster, true, "logs kubelet --node w1", "PLANTED-probe")
+    })?;
     // Logs get a token of the cluster, and a password that only its name gives away.
     let secrets = fs::read_to_string(cluster.files().join("secrets.toml"))?;
     let token = secrets
@@ -327,6 +332,7 @@ fn support(cluster: &Cluster) -> Result<()> {
             "PLANTED-registry",
             "PLANTED-store",
             "PLANTED-typed",
+            "PLANTED-probe",
             "PLANTED-comment",
             "UExBTlRF",
         ]) {
@@ -339,6 +345,8 @@ fn support(cluster: &Cluster) -> Result<()> {
     ensure!(leaks.is_empty(), "{leaks:#?}");
     for part in [
         "\"missing\": []",
+        "\"namespace\": \"default\"",
+        "10.77.0.14",
         "kubernetes/pods.json",
         "etcd1/etcd.json",
         "w1/logs/kubelet.log",

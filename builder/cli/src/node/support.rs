@@ -44,7 +44,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     }
     missing.iter().try_for_each(|why| print::line(format_args!("incomplete: {why}")))?;
     print::line(format_args!(
-        "{}: {}. It has names, addresses and logs: read it before you publish it",
+        "{}: {}. It has names, addresses and logs, which can still contain secrets: read it before you publish it",
         path.display(),
         bytes(size)
     ))

@@ -1,4 +1,5 @@
-//! Makes one archive with all that a bug report needs, and without secrets. Parts that do not answer are listed in it.
+//! Makes one archive with all that a bug report needs, and removes the secrets that it can recognise.
+//! Parts that do not answer are listed in it.
 
 mod machine;
 mod objects;
@@ -53,6 +54,7 @@ impl Support<'_> {
         let mut missing = Vec::from_iter(add_own_secrets(self.directory, &mut known).err().map(|error| {
             format!("the cluster's secrets could not be read, so only their patterns are removed: {error:#}")
         }));
+        self.target.machines.iter().for_each(|machine| known.add_name(&machine.name));
         let task = self.progress.task("collect", "Kubernetes", Amount::Unknown);
         let outcome = match &self.api {
             Ok(api) => objects::collect(api, &mut known, &mut objects).await,

@@ -38,7 +38,10 @@ pub(super) async fn collect(api: &Kubernetes, known: &mut Known, parts: &mut Par
     for (resource, query, paths) in WANTED {
         let paths: Vec<Vec<&str>> = paths.split_whitespace().map(|path| path.split('.').collect()).collect();
         let (paths, mut items) = (Vec::from_iter(paths.iter().map(Vec::as_slice)), Vec::new());
-        api.for_each(&format!("/api/v1/{resource}"), query, |object| {
+        api.for_each(&format!("/api/v1/{resource}"), query, |mut object| {
+            let names = ["namespace", "name"].map(|field| object["metadata"][field].as_str());
+            names.into_iter().flatten().for_each(|name| known.add_name(name));
+            shorten_message(&mut object);
             let containers = ["containers", "initContainers"].map(|list| object["spec"][list].as_array());
             let variables = containers
                 .into_iter()
@@ -55,6 +58,15 @@ pub(super) async fn collect(api: &Kubernetes, known: &mut Known, parts: &mut Par
         parts.files.push((format!("{resource}.json"), File::Json(Value::Array(items))));
     }
     Ok(())
+}
+
+/// A probe's command and output follow the first colon, and can have several lines.
+fn shorten_message(event: &mut Value) {
+    if matches!(event["reason"].as_str(), Some("Unhealthy" | "ProbeWarning"))
+        && let Some(Value::String(message)) = event.get_mut("message")
+    {
+        message.truncate(message.find(':').unwrap_or(message.len()));
+    }
 }
 
 fn select(value: &Value, paths: &[&[&str]]) -> Value {
@@ -84,5 +96,12 @@ mod tests {
         let pod = json!({ "spec": { "env": "x" }, "status": { "list": [{ "name": "a", "message": "x" }], "phase": "Up" } });
         let selected = select(&pod, &[&["status", "list", "name"], &["status", "phase"]]);
         assert_eq!(selected, json!({ "status": { "list": [{ "name": "a" }], "phase": "Up" } }));
+    }
+
+    #[test]
+    fn events_lose_the_output_of_probes() {
+        let mut event = json!({ "reason": "Unhealthy", "message": "Readiness probe failed: a\nPLANTED" });
+        shorten_message(&mut event);
+        assert_eq!(event["message"], "Readiness probe failed");
     }
 }

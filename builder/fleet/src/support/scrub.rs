@@ -1,12 +1,13 @@
 //! Removes secrets from texts: known values in any place, and unknown ones by the words around them. Pure.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use aho_corasick::{AhoCorasick, MatchKind};
 use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use regex::{Captures, Regex};
+use regex::Regex;
 use serde_json::Value;
 
 pub(super) const REMOVED: &str = "(removed)";
@@ -17,11 +18,16 @@ const VALUE_BYTES_MAX: usize = 1024;
 const LINES_MAX: usize = 200;
 /// Endings of the names of fields, flags and variables with secret values.
 const NAMES: &str = "pass(?:word|wd|phrase)|secret|token|credentials?|auth(?:orization)?|(?:api|access|private|secret|encryption)[-_]?key";
+/// The messages of kubelet and containerd that quote the command or the output of a probe or a lifecycle hook.
+const COMMANDS: &str = "ExecSync cmd from runtime service failed|Exec-Probe runProbe|Exec lifecycle hook|\
+    Probe (?:failed|errored|succeeded with a warning)|PreStop hook failed|Failed to execute PostStartHook|\
+    (?:Liveness|Readiness|Startup) probe (?:failed|errored|warning)|command timed out| with command ";
 
 /// Secrets with known values.
 #[derive(Debug)]
 pub(super) struct Known {
     values: BTreeSet<String>,
+    public: BTreeSet<String>,
     is_secret_name: Regex,
 }
 
@@ -29,8 +35,15 @@ impl Known {
     pub(super) fn new() -> Result<Self> {
         Ok(Self {
             values: BTreeSet::new(),
+            public: ["default", "kubernetes"].map(str::to_owned).into(),
             is_secret_name: Regex::new(&format!("(?i)(?:{NAMES}|^key|account-key|passwords)$"))?,
         })
+    }
+
+    /// Secrets also have names of users, hosts and databases. Removing one that an object has in its name would make the
+    /// archive useless, and the gaps would give the value away.
+    pub(super) fn add_name(&mut self, name: &str) {
+        self.public.extend(name.split(['-', '.']).chain([name]).map(str::to_owned));
     }
 
     pub(super) fn add(&mut self, value: &[u8]) {
@@ -101,7 +114,8 @@ impl Known {
     }
 
     pub(super) fn scrubber(self) -> Result<Scrubber> {
-        let values = AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(&self.values);
+        let secret = self.values.difference(&self.public).filter(|value| value.parse::<IpAddr>().is_err());
+        let values = AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(secret);
         // In each, the first group stays.
         let patterns = [
             r"(?s)()-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
@@ -111,6 +125,8 @@ impl Known {
             r"()AGE-SECRET-KEY-[A-Z0-9]+",
             // Kubelets print a container's variables when it does not start.
             r"(&Container\{).*",
+            // klog writes a value with line breaks between `=<` and a line that begins with ` >`.
+            &format!(r#"((?:{COMMANDS})"?)(?:.*=<\n(?s:.*?)(?:\n\S* {{1,2}}>|\z))*.*"#),
             &format!(r#"((?i-u:{NAMES})(?:\\*"? ?[:=] ?\\*["']|=))[^\s"'\\/][^\s"'\\]*"#),
         ];
         Ok(Scrubber {
@@ -130,14 +146,18 @@ pub(super) struct Scrubber {
 
 impl Scrubber {
     pub(super) fn text(&self, text: &str) -> String {
-        let mut clean = String::with_capacity(text.len());
-        self.values.replace_all_with(text, &mut clean, |_, _, clean| {
-            clean.push_str(REMOVED);
-            true
-        });
-        let replace =
-            |found: &Captures<'_>| format!("{}{REMOVED}", found.get(1).map_or("", |kept| kept.as_str()));
-        self.patterns.iter().fold(clean, |text, pattern| pattern.replace_all(&text, replace).into_owned())
+        // All search the original text: a Secret with the value `password` must not hide `password=` from its pattern.
+        let found = self.patterns.iter().flat_map(|pattern| pattern.captures_iter(text));
+        let by_pattern = found.filter_map(|found| Some((found.get(1)?.end(), found.get(0)?.end())));
+        let by_value = self.values.find_iter(text).map(|found| (found.start(), found.end()));
+        let (mut clean, mut done) = (String::with_capacity(text.len()), 0);
+        for (start, end) in BTreeSet::from_iter(by_pattern.chain(by_value)) {
+            if start >= done {
+                clean.extend([&text[done..start], REMOVED]);
+            }
+            done = done.max(end);
+        }
+        clean + &text[done..]
     }
 
     pub(super) fn document(&self, document: &mut Value) {
@@ -204,5 +224,31 @@ mod tests {
             json!({ "configs": { "a": { "auth": { "identitytoken": "PLANTED" } } }, "name": "w1" });
         scrubber.document(&mut config);
         assert_eq!(config, json!({ "configs": { "a": { "auth": REMOVED } }, "name": "w1" }));
+    }
+
+    #[test]
+    fn commands_and_output_of_probes_and_hooks_are_removed() {
+        let scrubber = Known::new().unwrap().scrubber().unwrap();
+        for line in [
+            r#""ExecSync cmd from runtime service failed" err="timeout" cmd=["mysqladmin","-pPLANTED"]"#,
+            r#""Probe failed" probeType="Readiness" output="login with PLANTED failed""#,
+            r#"msg="ExecSync for \"1f\" with command [redis-cli -a PLANTED] and timeout 1 (s)""#,
+            "\"PreStop hook failed\" err=<\nT \tcommand 'a\nT \t> PLANTED' exited with 1\nT  > b=<\nT \tPLANTED\nT  >",
+        ] {
+            let clean = scrubber.text(&format!("T {line}\nT next"));
+            assert!(!clean.contains("PLANTED") && clean.ends_with("\nT next"), "{clean}");
+        }
+    }
+
+    #[test]
+    fn ordinary_values_in_secrets_hide_neither_names_nor_other_secrets() {
+        let mut known = Known::new().unwrap();
+        known.add_secret(
+            &json!({ "stringData": ["default", "10.77.0.1", "kubernetes", "postgres", "password"] }),
+        );
+        known.add_name("postgres-0");
+        let (scrubber, names) = (known.scrubber().unwrap(), "default/postgres-0 10.77.0.13 kubernetes.io");
+        assert_eq!(scrubber.text(names), names);
+        assert!(!scrubber.text("password=PLANTED").contains("PLANTED"));
     }
 }
