@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use fleet::changes::{Cluster, Signer, Surroundings};
+use fleet::cluster::node_api::Inventory;
 use fleet::cluster::{Plan, create, directory};
 use fleet::monitor::Monitor;
 use fleet::monitor::overview::Level;
@@ -76,6 +77,9 @@ impl Machine {
             "/v1/status" => json(&self.status(serial)),
             "/v1/members" => json(&*members.lock().unwrap()),
             "/v1/config" => json(&self.first_config),
+            "/v1/version" => {
+                json(&serde_json::json!({ "api": "v1", "slipway": "", "kernel": "", "role": self.role }))
+            }
             "/v1/services" => json(&Services { services: Vec::new() }),
             "/v1/certificates" => json(&Certificates { certificates: Vec::new() }),
             "/v1/config/trial" if body.is_empty() => json(&()),
@@ -441,4 +445,27 @@ fn start(cluster: &Path, key: &Path, connections: &Arc<Connections>) -> BTreeMap
     });
     std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
     addresses
+}
+
+#[test]
+fn a_directory_with_only_credentials_follows_the_machines_of_the_cluster() {
+    let large = Large::start(fleet::cluster::examples::DEMO.to_owned());
+    let (job, all) = (large.directory.path().join("job"), large.target().machines);
+    fs::create_dir(&job).unwrap();
+    fs::rename(large.cluster().join("node-api"), job.join("node-api")).unwrap();
+    // Since the job got its list, w1 was added, and cp1 has replaced another control plane.
+    let mut old = Inventory::of(&Plan::parse(&large.text, &Catalog::shipped().unwrap()).unwrap());
+    old.machines.retain(|machine| machine.name.as_str() != "w1");
+    old.machines.iter_mut().find(|it| it.name.as_str() == "cp1").unwrap().name = "gone".parse().unwrap();
+    create::write_inventory(&job, &old).unwrap();
+    let load = |down: &str| {
+        let mut site = large.site.clone();
+        if let Site::Lab { ports: Some(ports), .. } = &mut site {
+            ports.machines.remove(down);
+        }
+        Target::load(&job, None, &[], &site).unwrap()
+    };
+    assert_eq!(load("w1").find("w1").unwrap().role, "worker");
+    assert_eq!(load("").machines, all);
+    assert!(load("cp1").find("w1").is_ok(), "the list was not kept");
 }

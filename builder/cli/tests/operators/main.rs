@@ -2,5 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests, too")]
 
 mod audit;
+mod credentials;
 mod input;
 mod office;

@@ -31,7 +31,8 @@ fn explanation(error: &Error, machine: &str, now: Timestamp) -> Option<String> {
         ),
         TlsError::AlertReceived(AlertDescription::CertificateExpired) => format!(
             "by the clock of {machine}, your certificate is not valid. The clock of this computer says {now}: compare it \
-             with that of {machine}, or run slipway cluster renew if the certificate has expired"
+             with that of {machine}, or run slipway cluster renew if the certificate has expired. If \
+             slipway cluster client made it, use that command again"
         ),
         _ => return None,
     })

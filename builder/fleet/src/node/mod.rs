@@ -2,6 +2,7 @@
 
 pub mod client;
 mod clocks;
+mod discovery;
 pub mod fan_out;
 pub mod locked;
 pub mod pools;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use machine_config::MachineName;
+use node_api::Role;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -15,8 +16,10 @@ use rustls::{ClientConfig, RootCertStore};
 use trust::pki::CertInfo;
 
 use super::Pools;
+use super::discovery::Discovery;
 use super::site::{OutsideLab, Site};
 use super::verifier::Verifier;
+use crate::cluster::directory::MACHINES;
 use crate::cluster::git;
 use crate::cluster::node_api::{ADMIN, CA_FILE, DIRECTORY, Inventory, InventoryMachine, MACHINES_FILE};
 use crate::cluster::usage::Contact;
@@ -67,25 +70,33 @@ impl Target {
         let path = directory.join(MACHINES_FILE);
         let text = std::fs::read_to_string(&path)
             .with_context(|| format!("reading {} (slipway cluster new writes it)", path.display()))?;
-        let inventory: Inventory = machine_config::nesting::from_str(&text)
+        let mut inventory: Inventory = machine_config::nesting::from_str(&text)
             .map_err(|error| anyhow!("{error}"))
             .with_context(|| format!("reading {}", path.display()))?;
         let name = match identity {
             Some(name) => name.to_owned(),
             None => only_identity(&directory)?,
         };
-        let pools = inventory.pools.keys().map(ToString::to_string).collect();
-        let tls = Arc::new(config(&directory.join(CA_FILE), &directory.join(&name), pools)?);
-        warn_of_expiry(&directory.join(format!("{name}.crt")));
-        let mut target = Self {
-            cluster: inventory.cluster.to_string(),
-            machines: listed(&inventory, site),
-            tls,
-            contact: (*site == Site::Real).then(|| Arc::new(Contact::new(cluster))),
-            pools: None,
+        let client = |inventory: &Inventory| {
+            let pools = inventory.pools.keys().map(ToString::to_string).collect();
+            let tls = Arc::new(config(&directory.join(CA_FILE), &directory.join(&name), pools)?);
+            Ok(Self {
+                cluster: inventory.cluster.to_string(),
+                machines: listed(inventory, site),
+                tls,
+                contact: (*site == Site::Real).then(|| Arc::new(Contact::new(cluster))),
+                pools: None,
+            })
         };
-        let needs_members = names.is_empty() || names.iter().any(|name| target.find(name).is_err());
-        if needs_members && !inventory.pools.is_empty() {
+        let mut target = client(&inventory)?;
+        let has_configs = cluster.join(MACHINES).exists();
+        warn_of_expiry(&directory.join(format!("{name}.crt")), has_configs && name == ADMIN);
+        let needs_list = names.is_empty() || names.iter().any(|name| target.find(name).is_err());
+        if needs_list && !has_configs {
+            inventory = Discovery { directory: cluster, site, client: &client }.refresh(inventory);
+            target = client(&inventory)?;
+        }
+        if needs_list && !inventory.pools.is_empty() {
             let mut planes = target.clone();
             planes.machines.retain(|it| inventory.control_planes.iter().any(|name| name.as_str() == it.name));
             let mut pools = Pools::load(inventory.pools, planes, site, &directory);
@@ -138,13 +149,23 @@ impl Target {
     }
 }
 
-fn warn_of_expiry(certificate: &Path) {
+/// `slipway cluster renew` replaces only the administrator's certificate in the cluster's own directory.
+fn warn_of_expiry(certificate: &Path, is_renewable: bool) {
     let info = std::fs::read_to_string(certificate).ok().and_then(|text| CertInfo::from_pem(&text).ok());
     if let Some(info) = info
         && info.not_after.duration_since(Timestamp::now()) < WARN_BEFORE
     {
         let name = info.common_name;
-        tracing::warn!("the certificate of {name} expires on {}: run slipway cluster renew", info.not_after);
+        let hint = match Role::of_organizations(info.organizations.iter().map(String::as_str)) {
+            Some(role) if !is_renewable => format!(
+                "with the cluster's secrets in DIR, run slipway cluster client {} --role {role} --cluster DIR \
+                 --output NEW, and copy the files of NEW/{DIRECTORY} to {}",
+                certificate.file_stem().unwrap_or_default().display(),
+                certificate.with_file_name("").display()
+            ),
+            _ => "run slipway cluster renew".to_owned(),
+        };
+        tracing::warn!("the certificate of {name} expires on {}: {hint}", info.not_after);
     }
 }
 
