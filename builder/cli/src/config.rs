@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use fleet::cluster::git;
 use fleet::cluster::private_file::{self, Readers};
 use fleet::cluster::{config_disk, keys};
 use image_format::user_data::{CONFIG_DRIVE, NO_CLOUD};
@@ -145,6 +146,7 @@ fn sign(args: &Sign) -> Result<()> {
         format!("cluster {} machine {} serial {}", header.cluster, header.machine, header.serial)
     };
     let sealed = keys::load_signing_key(args.key.as_deref())?.seal(&payload, &comment)?;
+    git::ignore_file(&args.output)?;
     private_file::write(&args.output, &sealed, Readers::Owner)?;
     eprintln!("signed: {} (check it with: slipway config verify)", args.output.display());
     Ok(())
@@ -202,7 +204,7 @@ fn show(args: &Show, context: &Context) -> Result<()> {
 }
 
 fn disk(args: &Disk) -> Result<()> {
-    let is_stale = fleet::cluster::git::is_stale(&args.cluster);
+    let is_stale = git::is_stale(&args.cluster);
     anyhow::ensure!(
         !is_stale,
         "git has brought other configs: run slipway cluster unpack {}",
@@ -219,6 +221,7 @@ fn disk(args: &Disk) -> Result<()> {
         _ => ("img", "as a disk, or write it to a USB stick with dd"),
     };
     let output = args.output.clone().unwrap_or_else(|| format!("{}-config.{extension}", args.machine).into());
+    git::ignore_file(&output)?;
     // The config has secrets: this creates the file with the right permissions.
     private_file::write(&output, b"", Readers::Owner)?;
     let write = |image: std::io::Result<Vec<u8>>| {

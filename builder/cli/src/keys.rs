@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use fleet::cluster::git;
 use fleet::cluster::keys::{self, PASSPHRASE_VARIABLE};
 use fleet::cluster::private_file::{self, Readers};
 use image_format::update::Header;
@@ -93,6 +94,7 @@ fn secure_boot(args: SecureBoot, context: &Context) -> Result<()> {
     ensure!(!key.exists(), "{} exists: name another directory, or delete it yourself", key.private.display());
     let tools = fetch::tools(&context.build()?, TOOL_SET)?;
     std::fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
+    git::ignore_file(&key.private)?;
     SecureBootKey::create(&BootTools::new(tools), &directory)?;
     if context.json {
         println!(
@@ -136,6 +138,7 @@ fn new(args: New, context: &Context) -> Result<()> {
 fn create(directory: &Path, passphrase: Option<String>) -> Result<()> {
     let pair = trust::signing::new_keys(passphrase)?;
     private_file::write(&keys::public_path(directory), pair.public.as_bytes(), Readers::Everybody)?;
+    git::ignore_file(&keys::secret_path(directory))?;
     // Written last, because the pair counts as present once there is a private key.
     private_file::write(&keys::secret_path(directory), pair.secret.as_bytes(), Readers::Owner)
 }

@@ -34,6 +34,7 @@ pub fn run(Args { names, cluster, output }: &Args, context: &Context) -> Result<
     fleet::cluster::usage::note_export(cluster);
     for name in names {
         let (text, path) = (user_data(cluster, name)?, output.join(format!("{name}.user-data")));
+        git::ignore_file(&path)?;
         private_file::write(&path, text.as_bytes(), Readers::Owner)?;
         let (is_stub, shown) = (text.starts_with(STUB), path.display());
         if context.json {

@@ -113,6 +113,9 @@ pub fn test() -> Result<()> {
     let secrets = team.run("Bob", "age -d -i ~/.config/slipway/keys/age.key prod/secrets.toml.age")?;
     ensure!(secrets.contains("hunter2") && secrets.contains("encryption-key"), "age shows no secrets");
 
+    let log = team.run("Bob", "slipway audit-log --cluster prod")?;
+    ensure!(log.contains("bob (admin)"), "{log}");
+
     let printed = team.refusal("Ann", "slipway cluster rotate bootstrap prod")?;
     ensure!(printed.contains("is behind the cluster") && printed.contains("Bob@"), "{printed}");
     let printed =

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use fleet::changes::{Encryption, Signer};
+use fleet::cluster::age_file::Recipients;
+use fleet::cluster::directory::read_secrets;
 use fleet::cluster::{admin, git};
 use serde_json::json;
 
@@ -20,7 +22,7 @@ pub struct Args {
     /// Add the public age key of an operator; repeat for more. The first run also adds your own
     #[arg(long, value_name = "NAME=KEY")]
     add: Vec<String>,
-    /// Remove the key of an operator; repeat for more
+    /// Remove the key of an operator for good; repeat for more
     #[arg(long, value_name = "NAME")]
     remove: Vec<String>,
     /// Move the passwords of cluster.toml into the secrets
@@ -42,26 +44,39 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     // Not quoted, because it may be a private key.
     ensure!(add.len() == args.add.len(), "--add needs a name and a key, such as --add ann=age1…");
     let encryption = Encryption { add: &add, remove: &args.remove, moves_passwords: args.move_passwords };
+    let directory = &args.cluster.directory;
+    let is_set_up = git::is_set_up(directory);
+    if is_set_up && add.is_empty() && args.remove.is_empty() && !args.move_passwords {
+        print(&read_secrets(directory)?.recipients, context);
+        return Ok(());
+    }
     // It changes only files, and always those of the named directory.
     change_at(
-        &Place::real(&args.cluster.directory),
+        &Place::real(directory),
         args.cluster.key.as_deref(),
         Signer::OwnKey,
         context,
         async |cluster| {
-            let recipients = cluster.encrypt(&encryption)?;
-            match context.json {
-                true => println!("{}", json!({ "recipients": recipients })),
-                false => recipients.iter().for_each(|(name, key)| println!("{key}  {name}")),
+            print(&cluster.encrypt(&encryption)?, context);
+            if !is_set_up {
+                // For credentials with the operator's name.
+                git::unpack(directory, &context.catalog()?)?;
             }
             if !args.remove.is_empty() {
-                context.progress.note(
-                    "a removed key still opens older commits: replace the secrets, see docs/security.md",
-                );
+                context
+                .progress
+                .note("a removed key still opens older commits, and its owner's certificates still work: replace the secrets, see docs/security.md");
             }
             Ok(())
         },
     )
+}
+
+fn print(recipients: &Recipients, context: &Context) {
+    match context.json {
+        true => println!("{}", json!({ "recipients": recipients })),
+        false => recipients.iter().for_each(|(name, key)| println!("{key}  {name}")),
+    }
 }
 
 pub(super) fn unpack(UnpackArgs { directory }: &UnpackArgs, context: &Context) -> Result<()> {

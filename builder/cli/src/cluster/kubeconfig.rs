@@ -34,7 +34,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let secrets = directory::read_secrets(&place.directory)?;
     let user = match &args.user {
         Some(name) => User { name: name.clone(), group: args.group.clone() },
-        None => User::admin(),
+        None => User::operator(&secrets),
     };
     let days = args.days.unwrap_or(plan.lifetimes.admin_days);
     let text = admin::kubeconfig(&plan, &secrets, &user, days, Timestamp::now());

@@ -255,6 +255,7 @@ fn client(args: &Client, context: &Context) -> Result<()> {
     let days = args.days.unwrap_or(plan.lifetimes.admin_days);
     let issued = NodeApi::load(&secrets)?.client(name.as_str(), args.role, days, Timestamp::now())?;
     if args.role == Role::Upgrader {
+        git::ignore_directory(&files)?;
         let kubeconfig =
             admin::kubeconfig(&plan, &secrets, &User::upgrader(name.as_str()), days, Timestamp::now())?;
         private_file::write(

@@ -5,6 +5,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
+use fleet::cluster::git;
 use fleet::node::locked;
 use image_format::disk::{DATA, STATE};
 use image_format::disk_record;
@@ -46,6 +47,7 @@ pub(super) fn run(Args { disk, output, cluster }: &Args, context: &Context) -> R
         .with_context(|| format!("opening the secret of {shown}"))?;
 
     DirBuilder::new().mode(0o700).create(output).with_context(|| format!("creating {}", output.display()))?;
+    git::ignore_directory(output)?;
     for label in [STATE.name, DATA.name].into_iter().chain(VolumeName::ALL.map(VolumeName::label)) {
         let path = output.join(label);
         fs::write(&path, secret.volume_key(label)).with_context(|| format!("writing {}", path.display()))?;

@@ -3,5 +3,6 @@
 
 mod audit;
 mod credentials;
+mod git;
 mod input;
 mod office;

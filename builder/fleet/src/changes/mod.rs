@@ -126,6 +126,7 @@ impl<'a> Cluster<'a> {
             "secrets.toml is older than the configs in {}, and lacks a key for Secrets: get the newer file",
             directory.join("machines").display()
         );
+        git::check_origin(&secrets, &current)?;
         review::refuse_impossible(&plan, &current)?;
         let directory = directory.to_owned();
         Ok(Self {
@@ -235,7 +236,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn review(&self, configs: &[MachineConfig]) -> Result<Review> {
-        Review::new(&self.plan, &self.current, configs, self.resets_removed)
+        Review::new(&self.directory, &self.plan, &self.current, configs, self.resets_removed)
     }
 
     /// Writes new configs and gives all machines their latest one.

@@ -23,6 +23,7 @@ pub struct Review {
 impl Review {
     /// With `resets_removed`, machines that leave lose their data.
     pub(super) fn new(
+        directory: &Path,
         plan: &Plan,
         current: &Configs,
         configs: &[MachineConfig],
@@ -38,6 +39,15 @@ impl Review {
             };
             for difference in differences {
                 changes.entry(difference).or_default().push(name.clone());
+            }
+        }
+        // Configs have only the names of extensions.
+        for (extension, file) in plan.extensions.changed_since(&directory.join(git::APPLIED)) {
+            let (name, file) = (&extension.name, file.display());
+            let change =
+                format!("extension {name}: {file} has changed, which needs slipway upgrade --all --build");
+            for machine in plan.recipients().filter(|machine| extension.is_for(&machine.parts)) {
+                changes.entry(change.clone()).or_default().push(machine.name);
             }
         }
         let (staying, removed): (Vec<_>, Vec<_>) = current.keys().cloned().partition(|name| plan.has(name));
@@ -61,7 +71,13 @@ impl Review {
         let current = current.into_iter().map(|config| (config.header.machine.clone(), config)).collect();
         refuse_impossible(&plan, &current)?;
         secrets.complete(&plan)?;
-        Self::new(&plan, &current, &new_configs(&plan, &secrets, &current, false, now)?, resets_removed)
+        Self::new(
+            directory,
+            &plan,
+            &current,
+            &new_configs(&plan, &secrets, &current, false, now)?,
+            resets_removed,
+        )
     }
 
     /// Whether the machines are all that were in the cluster before, and stay.

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use trust::pki::{Leaf, PkiError, Usage};
 
 use super::description::Plan;
+use super::git::operators;
 use super::secrets::{Secrets, valid_for_days};
 
 /// The group in administrators' certificates. The control plane binds it to `cluster-admin`; unlike
@@ -28,6 +29,12 @@ pub struct User {
 impl User {
     pub fn admin() -> Self {
         Self { name: "slipway-admin".to_owned(), group: Some(ADMIN_GROUP.to_owned()) }
+    }
+
+    /// An administrator with the name of the user's age key, if the secrets are encrypted.
+    pub fn operator(secrets: &Secrets) -> Self {
+        let named = |name| Self { name: format!("slipway:admin:{name}"), ..Self::admin() };
+        operators::own_name(&secrets.recipients).map_or_else(Self::admin, named)
     }
 
     /// Control planes let this group drain Nodes and take the lock of rollouts.

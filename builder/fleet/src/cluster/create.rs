@@ -12,7 +12,7 @@ use trust::pki::IssuedCert;
 use super::admin::User;
 use super::node_api::{self, Inventory, NodeApi};
 use super::private_file::{self, Readers};
-use super::{Plan, Secrets, admin, directory, issue, keys, passwords};
+use super::{Plan, Secrets, admin, directory, git, issue, keys, passwords};
 
 /// The serial of a new cluster's configs. Later configs have higher ones.
 const FIRST_SERIAL: u64 = 1;
@@ -45,14 +45,14 @@ pub fn create_with(
     check_empty(directory)?;
     let signing_key = keys::load_signing_key(key)?;
     let configs = issue::configs(plan, secrets, FIRST_SERIAL, now).context("making the machine configs")?;
+    // Clusters are often created in a git checkout.
+    git::ignore_directory(directory)?;
     let write = |config| directory::write_config(directory, config, &signing_key);
     let paths = configs.iter().map(write).collect::<Result<_>>()?;
     write_admin(directory, plan, secrets, now)?;
     write_description(directory, plan, text)?;
     super::copy::note_deployed(directory, plan, text)?;
     super::usage::Usage::Labs.write(directory)?;
-    // Clusters are often created in a git checkout.
-    private_file::write(&directory.join(".gitignore"), b"*\n", Readers::Everybody)?;
     directory::write_secrets(directory, secrets)?;
     Ok(paths)
 }
@@ -71,7 +71,7 @@ pub(super) fn write_description(directory: &Path, plan: &Plan, text: &str) -> Re
 /// Writes new credentials of the administrator, for Kubernetes and for the node API.
 pub fn write_admin(directory: &Path, plan: &Plan, secrets: &Secrets, now: Timestamp) -> Result<()> {
     let days = plan.lifetimes.admin_days;
-    let kubeconfig = admin::kubeconfig(plan, secrets, &User::admin(), days, now);
+    let kubeconfig = admin::kubeconfig(plan, secrets, &User::operator(secrets), days, now);
     let kubeconfig = kubeconfig.context("making the admin kubeconfig")?;
     let path = directory.join(admin::KUBECONFIG);
     let edited = fs::read_to_string(&path).ok().and_then(|old| admin::with_edits(&kubeconfig, &old));
@@ -81,7 +81,9 @@ pub fn write_admin(directory: &Path, plan: &Plan, secrets: &Secrets, now: Timest
         tracing::warn!("{} could not be read: the old file is now {}", path.display(), kept.display());
     }
     private_file::write(&path, edited.unwrap_or(kubeconfig).as_bytes(), Readers::Owner)?;
-    let admin = NodeApi::load(secrets)?.client(node_api::ADMIN, Role::Admin, days, now)?;
+    // Audit logs show this name. The files keep theirs, which scripts use.
+    let name = git::operators::own_name(&secrets.recipients).unwrap_or(node_api::ADMIN);
+    let admin = NodeApi::load(secrets)?.client(name, Role::Admin, days, now)?;
     write_client(directory, plan, secrets, node_api::ADMIN, &admin)
 }
 
@@ -114,6 +116,7 @@ pub fn write_client(
 ) -> Result<()> {
     let files = directory.join(node_api::DIRECTORY);
     private_file::make_directory(&files)?;
+    git::ignore_directory(&files)?;
     write_inventory(directory, &Inventory::of(plan))?;
     let ca = secrets.node_api_ca.trusted();
     let certificate = certificate_path(directory, name);

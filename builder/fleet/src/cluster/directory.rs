@@ -13,7 +13,7 @@ use trust::envelope::{self, PublicKey};
 use trust::signing::SigningKey;
 
 use super::private_file::{self, Readers};
-use super::{Plan, Secrets, age_file, files, format0, text};
+use super::{Plan, Secrets, age_file, files, format0, git, text};
 
 pub use super::format0::BACKUP;
 
@@ -36,6 +36,13 @@ pub fn write_plan(directory: &Path, text: &str) -> Result<()> {
 }
 
 pub fn read_secrets(directory: &Path) -> Result<Secrets> {
+    let mut secrets = read_stored_secrets(directory)?;
+    git::operators::drop_removed(directory, &mut secrets.recipients)?;
+    Ok(secrets)
+}
+
+/// Their recipients may include removed operators.
+pub(super) fn read_stored_secrets(directory: &Path) -> Result<Secrets> {
     let is_encrypted = directory.join(ENCRYPTED_SECRETS).exists();
     let path = directory.join(if is_encrypted { ENCRYPTED_SECRETS } else { SECRETS });
     let reading = || format!("reading {}", path.display());

@@ -72,14 +72,27 @@ impl Chosen {
         Ok(())
     }
 
+    /// The operator's files, relative to the description.
+    fn files(&self) -> impl Iterator<Item = (&Extension, PathBuf)> {
+        self.paths.iter().zip(&self.own).flat_map(|(path, extension)| {
+            let names = extension.sources().map(|source| path.with_file_name(source)).chain([path.clone()]);
+            names.map(move |name| (extension, name))
+        })
+    }
+
+    /// The files that differ from those that [`Self::write`] has put into `copy`. None if there is no such directory.
+    pub(crate) fn changed_since(&self, copy: &Path) -> Vec<(&Extension, PathBuf)> {
+        let differs =
+            |name: &Path| fs::read(copy.join(name)).ok() != fs::read(self.directory.join(name)).ok();
+        self.files().filter(|(_, name)| copy.exists() && differs(name)).collect()
+    }
+
     /// Copies the operator's files.
     pub(crate) fn write(&self, directory: &Path) -> Result<()> {
-        for (path, extension) in self.paths.iter().zip(&self.own) {
-            for name in extension.sources().map(|source| path.with_file_name(source)).chain([path.clone()]) {
-                let from = self.directory.join(&name);
-                let bytes = fs::read(&from).with_context(|| format!("reading {}", from.display()))?;
-                private_file::write(&directory.join(name), &bytes, Readers::Owner)?;
-            }
+        for (_, name) in self.files() {
+            let from = self.directory.join(&name);
+            let bytes = fs::read(&from).with_context(|| format!("reading {}", from.display()))?;
+            private_file::write(&directory.join(name), &bytes, Readers::Owner)?;
         }
         Ok(())
     }

@@ -5,10 +5,13 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use crate::cluster::age_file::Recipients;
 use crate::cluster::history;
 
 /// Enough for the configs of some thousand machines.
 const UNPACKED_MAX: u64 = 2 << 30;
+/// The magic number of a zstd frame that decoders skip.
+const SKIPPABLE_FRAME: u32 = 0x184d_2a50;
 
 /// Contents by name.
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
@@ -37,6 +40,13 @@ pub(super) fn pack(files: &Files) -> io::Result<Vec<u8>> {
         archive.append_data(&mut header, name, bytes.as_slice())?;
     }
     archive.into_inner()?.finish()
+}
+
+/// Follows the archive, where older versions skip it. An age file does not tell whom it is encrypted to, and a merge can
+/// combine one operator's archive with another's secrets.
+pub(super) fn trailer(recipients: &Recipients) -> Vec<u8> {
+    let keys = String::from_iter(recipients.values().map(|key| format!("{key}\n")));
+    [&SKIPPABLE_FRAME.to_le_bytes(), &(keys.len() as u32).to_le_bytes(), keys.as_bytes()].concat()
 }
 
 pub(super) fn unpack(bytes: &[u8]) -> io::Result<Files> {
