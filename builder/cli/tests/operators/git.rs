@@ -32,7 +32,10 @@ impl Team {
         office.write(".gitconfig", "[user]\nname = a\nemail = a@localhost\n[pull]\nrebase = false\n");
         office
             .write("vpn.toml", "description = ''\nfiles.file = [{ path = '/usr/bin/vpn', source = 'vpn' }]");
-        office.write("own.toml", &format!("{SINGLE}[system]\nextensions = ['vpn.toml']"));
+        office.write(
+            "own.toml",
+            &format!("{SINGLE}[system]\nplatform = 'openstack'\nextensions = ['vpn.toml']"),
+        );
         office.run("touch vpn; slipway cluster new own.toml --output ann");
         let team = Self(office);
         team.run(

@@ -105,7 +105,9 @@ fn write_archive(directory: &Path, recipients: &Recipients) -> Result<()> {
 
 /// Encrypts again what a merge, a revert or an interrupted command has left open to a removed operator.
 fn enforce_removals(directory: &Path) -> Result<()> {
-    if !is_encrypted(directory) || operators::removed_keys(directory)?.is_empty() {
+    // `serve` needs no key in an unpacked clone, and often runs as another user.
+    let has_key = age_file::own_recipients().is_ok();
+    if !is_encrypted(directory) || !has_key || operators::removed_keys(directory)?.is_empty() {
         return Ok(());
     }
     let (secrets, stored) = (directory::read_secrets(directory)?, directory::read_stored_secrets(directory)?);
@@ -125,10 +127,14 @@ fn enforce_removals(directory: &Path) -> Result<()> {
 /// Anybody can encrypt made-up secrets to the operators, and list their own key in them. They must not get the configs,
 /// so the secrets have to prove that their author knew the cluster's keys.
 pub(crate) fn check_origin(secrets: &Secrets, configs: &Configs) -> Result<()> {
+    if secrets.recipients.is_empty() {
+        return Ok(());
+    }
+    ensure!(!configs.is_empty(), "{ARCHIVE} has no configs: see who changed it with git log");
     let planes = configs.values().filter_map(|config| config.parts.control_plane.as_ref());
     let mut keys = planes.flat_map(|plane| plane.encryption_key.all());
     ensure!(
-        secrets.recipients.is_empty() || keys.all(|key| secrets.encryption_key.all().contains(key)),
+        keys.all(|key| secrets.encryption_key.all().contains(key)),
         "{ENCRYPTED_SECRETS} lacks a key that the configs have, so it is older than they are or not of this cluster: \
          see who changed it with git log"
     );

@@ -12,7 +12,7 @@ use super::{add_lines, read_optional};
 use crate::cluster::age_file::{self, Recipients};
 use crate::cluster::node_api;
 
-pub const FILE: &str = "operators.txt";
+const FILE: &str = "operators.txt";
 const HEADER: &str =
     "# Change this with slipway cluster encrypt. A line here grants nothing, and a removal is final.";
 const ADDED: &str = "added";
@@ -23,7 +23,7 @@ fn remembered(directory: &Path) -> PathBuf {
     directory.join(node_api::DIRECTORY).join("removed-operators")
 }
 
-/// The line of each removal, by key.
+/// The key and the line of each removal.
 fn removals(directory: &Path) -> Result<BTreeSet<(String, String)>> {
     let texts = [read_optional(&directory.join(FILE))?, read_optional(&remembered(directory))?];
     let removal = |line: &str| {
