@@ -469,3 +469,13 @@ fn a_directory_with_only_credentials_follows_the_machines_of_the_cluster() {
     assert_eq!(load("").machines, all);
     assert!(load("cp1").find("w1").is_ok(), "the list was not kept");
 }
+
+#[tokio::test]
+async fn a_directory_with_only_credentials_finds_a_later_pool() {
+    let large = with_members(2).await;
+    let mut old = Inventory::of(&Plan::parse(&large.text, &Catalog::shipped().unwrap()).unwrap());
+    (old.pools, old.control_planes) = Default::default();
+    create::write_inventory(&large.cluster(), &old).unwrap();
+    fs::remove_dir_all(large.cluster().join("machines")).unwrap();
+    assert_eq!(answering(&large.target()).await, 3);
+}

@@ -193,7 +193,8 @@ mod tests {
         let test = std::thread::spawn(|| {
             let up = || Command::new("ip").args(["link", "set", "lo", "up"]).status();
             if unshare(CloneFlags::CLONE_NEWNET).is_err() || up().is_err() {
-                return writeln!(io::stdout(), "\nSKIPPED: no network namespace, or no ip").unwrap();
+                return writeln!(io::stdout(), "\nSKIPPED: only root can capture, and the test needs ip")
+                    .unwrap();
             }
             let capture = Capture::open(LOOPBACK, Duration::from_secs(10)).unwrap();
             for tags in [&[][..], &[0x81, 0, 0x20, 7], &[0x81, 0, 0, 0], &[0x88, 0xa8, 0, 5, 0x81, 0, 0, 7]] {

@@ -113,7 +113,7 @@ pub enum Verb {
     Audit(audit::Args),
     /// Show each change with its operator and time.
     AuditLog(audit_log::Args),
-    /// Write an archive for a bug report, without secrets.
+    /// Write an archive for a bug report, with known secrets removed.
     Support(support::Args),
     /// Check the network from machines, or between all of them.
     Probe(probe::Args),

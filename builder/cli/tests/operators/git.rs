@@ -20,7 +20,7 @@ impl Team {
     /// Ann and Cat have clones with their names. None without git.
     fn new() -> Option<Self> {
         if Command::new("git").arg("--version").output().is_err() {
-            writeln!(std::io::stdout(), "\nSKIPPED: no git").unwrap();
+            let _ = writeln!(std::io::stdout(), "\nSKIPPED: no git");
             return None;
         }
         let office = Office::new();
