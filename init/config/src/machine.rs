@@ -378,7 +378,7 @@ pub(crate) fn check_schema(text: &str) -> Result<(), ParseError> {
     struct Schema {
         schema: u32,
     }
-    let Schema { schema } = toml::from_str(text)?;
+    let Schema { schema } = crate::nesting::from_str(text)?;
     if schema > SCHEMA { Err(ParseError::SchemaTooNew { found: schema }) } else { Ok(()) }
 }
 

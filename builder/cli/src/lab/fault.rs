@@ -1,8 +1,8 @@
 //! `slipway lab fault`: injects faults into the machines of a running lab and their network.
 
 use anyhow::{Result, bail};
-use jiff::SignedDuration;
 use lab::{Fault, LabName, Labs};
+use machine_config::span;
 
 use super::{MachineName, find_lab, labs};
 
@@ -91,7 +91,7 @@ fn groups(text: &str) -> Result<Groups, String> {
 }
 
 fn delay(text: &str) -> Result<u64, String> {
-    let time: SignedDuration = text.parse().map_err(|_| "expected a time such as 50ms or 2s")?;
+    let time = span::parse(text).ok_or("expected a time such as 50ms or 2s")?;
     u64::try_from(time.as_millis()).ok().filter(|time| *time > 0).ok_or("expected at least 1ms".to_owned())
 }
 
@@ -103,7 +103,7 @@ fn percent(text: &str) -> Result<u8, String> {
 }
 
 fn offset(text: &str) -> Result<i64, String> {
-    let offset: SignedDuration = text.parse().map_err(|_| "expected an offset such as +1h or -90s")?;
+    let offset = span::parse(text).ok_or("expected an offset such as +1h or -90s")?;
     Ok(offset.as_secs())
 }
 

@@ -65,8 +65,7 @@ pub struct ShutdownArgs {
 }
 
 fn time(text: &str) -> Result<Duration, &'static str> {
-    let time =
-        text.parse::<SignedDuration>().ok().or_else(|| text.parse().ok().map(SignedDuration::from_secs));
+    let time = machine_config::span::parse(text).or_else(|| text.parse().ok().map(SignedDuration::from_secs));
     let time = time.filter(|time| (10..=86_400).contains(&time.as_secs()));
     time.map(|time| time.unsigned_abs()).ok_or("expected a time from 10s to 24h, such as 120s")
 }

@@ -41,6 +41,8 @@ pub async fn save(
     let mut name = path.file_name().context("FILE must name a file")?.to_owned();
     name.push(".part");
     let part = path.with_file_name(name);
+    crate::cluster::git::ignore_file(path)?;
+    crate::cluster::git::ignore_file(&part)?;
     let writing = || format!("writing {}", part.display());
     let replies = fan_out::send::<Etcd>(members, &ApiRequest::new(Verb::Etcd), connect_timeout).all().await;
     let (machine, stored) = choose(&replies, stored)?;

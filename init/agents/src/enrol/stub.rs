@@ -36,7 +36,8 @@ pub(super) async fn serve(
     accept: impl Fn(&[u8]) -> Result<(), String>,
 ) -> Result<(), Box<dyn Error>> {
     // The whole error would quote the key.
-    let api: Api = toml::from_slice(stub).map_err(|_| "it is damaged")?;
+    let api = str::from_utf8(stub).ok().and_then(|text| machine_config::nesting::from_str(text).ok());
+    let api: Api = api.ok_or("it is damaged")?;
     let [ca, certificate, key] =
         ["ca.crt", "tls.crt", "tls.key"].map(|name| Path::new(paths::ENROLLED).with_file_name(name));
     for (path, text) in [(&ca, api.ca.as_pem()), (&certificate, api.pair().0), (&key, api.pair().1)] {
