@@ -119,11 +119,11 @@ table! {
     UpgradeOffer: Post "/v1/upgrade/offer", Admin, Document, "Check an update, and list the blocks that the machine lacks";
     UpgradeWrite: Post "/v1/upgrade/write", Admin, Document, "Write an offered update beside the running system";
     UpgradeBoot: Post "/v1/upgrade/boot", Admin, Document, "Reboot into the written update";
-    UpgradePrevious: Get "/v1/upgrade/previous", Admin, Document, "Check that the system before the last upgrade could boot";
+    UpgradePrevious: Post "/v1/upgrade/previous", Admin, Document, "Check that the system before the last upgrade could boot";
     UpgradeRollback: Post "/v1/upgrade/rollback", Admin, Document, "Reboot into the system before the last upgrade";
     Reboot: Post "/v1/reboot", Admin, Document, "Reboot the machine";
     Shutdown: Post "/v1/shutdown", Admin, Document, "Shut the machine down";
-    ShutdownState: Get "/v1/shutdown/state", Admin, Document, "Follow a shutdown. Poll from before the order: the machine then waits up to a minute at the end, or until an order with `now`";
+    ShutdownState: Post "/v1/shutdown/state", Admin, Document, "Follow a shutdown. Poll from before the order: the machine then waits up to a minute at the end, or until an order with `now`";
     ResetMachine: Post "/v1/reset", Admin, Document, "Reboot into the state before the first config";
     Members: Get "/v1/members", Reader, Document, "List the members of pools. Only control planes of a cluster with pools have the list";
     Sbom: Get "/v1/sbom", Reader, Document, "Get the software bill of materials of the running system, as SPDX";

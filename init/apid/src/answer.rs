@@ -147,7 +147,8 @@ impl Api {
     async fn audited(&self, verb: Verb, input: &Input) -> Option<String> {
         match (verb, input) {
             (Verb::Probe | Verb::UpgradeOffer, _) => None,
-            _ if verb.route().method == Method::Get => None,
+            // A client polls for the state twice a second. The order to shut down has its own entry.
+            _ if verb.route().method == Method::Get || verb == Verb::ShutdownState => None,
             // Clients ask with an empty body whether a machine knows the request.
             (Verb::TryConfig, Input::Whole(body)) if body.is_empty() => None,
             // A config has secrets. The signature's comment before them has its serial.

@@ -243,6 +243,7 @@ mod tests {
                     route.verb,
                     node_api::Verb::Configure
                         | node_api::Verb::TryConfig
+                        | node_api::Verb::ShutdownState
                         | node_api::Verb::WipeDisk
                         | node_api::Verb::ResetMachine
                 )

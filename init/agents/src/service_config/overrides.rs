@@ -63,7 +63,8 @@ mod tests {
     /// Slipway's values for these are only defaults. docs/settings.md lists them.
     const DEFAULTS: &str = "--enable-admission-plugins --audit-log-maxage --audit-log-maxbackup --audit-log-maxsize \
         --goaway-chance --controllers --kube-api-qps --kube-api-burst kubeReserved mergeDefaultEvictionSettings maxPods podPidsLimit seccompDefault \
-        streamingConnectionIdleTimeout containerLogMaxSize containerLogMaxFiles clientConnection leaderElection";
+        streamingConnectionIdleTimeout containerLogMaxSize containerLogMaxFiles clientConnection leaderElection \
+        nodeLeaseDurationSeconds shutdownGracePeriod shutdownGracePeriodCriticalPods";
 
     fn file(config: &MachineConfig, name: &str) -> super::super::File {
         render(config, NodeIdentity::None, 4096)

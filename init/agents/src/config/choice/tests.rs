@@ -135,7 +135,7 @@ fn schema_errors_are_reported_on_one_line() {
     let mistyped = text.replacen("serial = 1", "serial = \"one\"", 1);
     let mistyped = s.refusal(s.seal_text(&mistyped), &new_worker()).to_string();
     assert!(mistyped.contains("invalid type") && !mistyped.contains('\n'), "{mistyped}");
-    let newer = s.refusal(s.seal_text(&text.replacen("schema = 5", "schema = 9", 1)), &new_worker());
+    let newer = s.refusal(s.seal_text(&text.replacen("schema = 6", "schema = 9", 1)), &new_worker());
     assert!(newer.to_string().starts_with("schema 9 is too new"), "{newer}");
 }
 
