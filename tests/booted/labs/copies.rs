@@ -1,5 +1,6 @@
 //! Production is a lab that the directory reaches as a real machine, at a loopback address.
 
+use std::cell::OnceCell;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::{io, thread};
@@ -21,6 +22,22 @@ pub fn test() -> Result<()> {
     let outcome = with_copy(&production);
     cli::attempt(["lab", "down", LAB])?;
     outcome
+}
+
+/// The configs have left the directory, but no command has reached a machine yet.
+pub fn after_export() -> Result<()> {
+    let before = OnceCell::new();
+    let lab = Cluster::boot_made(&description(), &["--driver", &cli::driver()], |description, files| {
+        cli::run(["cluster", "new", description, "--output", files])?;
+        cli::run(["config", "disk", "s1", "--cluster", files, "--output", &format!("{files}.img")])?;
+        digests(files.as_ref()).map(|digests| drop(before.set(digests)))
+    })?;
+    let files = &text(&lab.files());
+    cli::run(["cluster", "rotate", "bootstrap", files])?;
+    ensure!(before.get() == Some(&digests(files.as_ref())?), "the lab has changed the directory");
+    let client = Client::admin(files.as_ref());
+    ensure!(client.results(&["version"])?[0]["lab"] == lab.lab());
+    expect::error(client.text(&["etcd", "snapshot", &format!("{files}.db")]), "add --no-lab")
 }
 
 fn with_copy(production: &Cluster) -> Result<()> {

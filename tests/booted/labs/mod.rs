@@ -15,6 +15,7 @@ const SINGLE: &str = include_str!("../../../profiles/examples/single.toml");
 
 pub fn trials() -> Vec<Trial> {
     vec![
+        alone("labs::a_lab_runs_a_copy_once_a_config_has_left_the_directory", copies::after_export),
         alone("labs::a_rotation_and_a_snapshot_in_a_lab_never_reach_production", copies::test),
         alone("labs::edits_and_upgrades_are_rehearsed_with_encryption_and_a_pool", rehearsals::test),
     ]
