@@ -75,8 +75,13 @@ impl Lock {
 
     /// Takes the lock again after a restore, which has brought back that of the `former` operator.
     pub async fn take_back(&self, former: &str) -> Result<()> {
-        let as_former = Holder { operator: former.to_owned(), ..self.lease.clone() };
-        as_former.update(Some(&self.lease.operator), None).await.context("locking the restored cluster")
+        let (as_former, own) =
+            (Holder { operator: former.to_owned(), ..self.lease.clone() }, &self.lease.operator);
+        match as_former.update(Some(own), None).await {
+            // If the snapshot has no holder, the renewal has taken the lock already.
+            Err(_) => self.lease.update(Some(own), None).await.context("locking the restored cluster"),
+            taken => taken,
+        }
     }
 
     /// Records the machines that change next. Fails unless this operator is known to have the lock.
