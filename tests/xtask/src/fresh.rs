@@ -19,6 +19,9 @@ pub struct Args {
     /// Leave out the README's test command
     #[arg(long)]
     no_tests: bool,
+    /// Compile `slipway` in a step of its own, and log the CPU time of each component
+    #[arg(long)]
+    by_part: bool,
     /// Give the user this cache of components
     #[arg(long, value_name = "DIR|URL", requires = "cache_key")]
     cache: Option<String>,
@@ -50,13 +53,18 @@ pub fn run(args: &Args) -> Result<()> {
 fn follow_readme(user: &NewUser, args: &Args) -> Result<()> {
     let readme = fs::read_to_string(user.home().join("slipway/README.md")).context("reading the README")?;
     let mut table = "| command | s | CPU s, without machines |\n|---|---|---|\n".to_owned();
-    for command in commands(&readme)?.into_iter().filter(|command| !(args.no_tests && *command == TEST)) {
+    let commands = commands(&readme)?.into_iter().flat_map(|command| match command {
+        TEST if args.no_tests => vec![],
+        LAB_UP if args.by_part => vec!["cargo run -- --version", "cargo run -- lab up -v"],
+        _ => vec![command],
+    });
+    for command in commands {
         println!("== {command}");
         let Seconds { elapsed, cpu } =
             measure(|| shell(user, args, command)).with_context(|| format!("running `{command}`"))?;
         println!("== {command}: {elapsed:.0} s, {cpu:.0} CPU s");
         table += &format!("| `{command}` | {elapsed:.0} | {cpu:.0} |\n");
-        if command == LAB_UP {
+        if command.starts_with(LAB_UP) {
             shell(user, args, &format!("{SLIPWAY}\n{ASK_A_POD}")).context("asking a pod")?;
         }
     }
