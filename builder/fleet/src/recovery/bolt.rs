@@ -28,6 +28,10 @@ pub(super) fn revisions(file: &File, mut each: impl FnMut(&[u8], Option<&[u8]>) 
         Ok(())
     })?;
     pages.walk(&bucket.context("it has no keys")?, |revision, message| {
+        // An earlier restore has raised the revision with an empty entry.
+        if message.is_empty() {
+            return Ok(());
+        }
         let value = (revision.len() == REVISION_BYTES).then(|| field(message, &[5]).unwrap_or_default());
         each(field(message, &[1]).context("a revision has no key")?, value)
     })
@@ -138,6 +142,7 @@ mod tests {
             page(1, 2, &words(&[0, 0, 3, 0, 0, 0, last_page, 0])),
             leaf(&[0; 17], b"\x0a\x01k\x10\x81\x01\x2a\x01v"),
             leaf(&[0; 18], b"\x0a\x01k"),
+            leaf(&[0; 17], b""),
         ]
         .concat()
     }
@@ -150,6 +155,11 @@ mod tests {
             Ok(())
         })?;
         Ok(seen)
+    }
+
+    #[test]
+    fn the_empty_revision_of_an_earlier_restore_is_skipped() {
+        assert_eq!(read(&database(5)).unwrap(), b"kv");
     }
 
     #[test]
