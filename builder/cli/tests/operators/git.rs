@@ -173,4 +173,6 @@ fn a_dry_run_shows_changed_extensions_with_and_without_a_key() {
         let printed = team.run("cat", &format!("echo >> {file}; {key} {dry_run}"));
         has(&printed, &format!("s1: extension vpn: {file} has changed"));
     }
+    let plain = format!("slipway cluster new own.toml --output plain; cd plain; echo >> vpn; {dry_run}");
+    has(&team.0.run(&plain), "s1: extension vpn: vpn has changed");
 }

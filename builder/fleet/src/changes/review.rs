@@ -10,7 +10,7 @@ use machine_config::{MachineConfig, MachineName};
 
 use crate::cluster::differences::differences;
 use crate::cluster::update::{Configs, new_configs, objections};
-use crate::cluster::{Plan, Secrets, directory, git, issue, passwords};
+use crate::cluster::{Plan, Secrets, copy, directory, git, issue, passwords};
 
 #[derive(Debug)]
 pub struct Review {
@@ -42,7 +42,7 @@ impl Review {
             }
         }
         // Configs have only the names of extensions.
-        for (extension, file) in plan.extensions.changed_since(&directory.join(git::APPLIED)) {
+        for (extension, file) in plan.extensions.changed_since(&copy::deployed_path(directory)) {
             let (name, file) = (&extension.name, file.display());
             let change =
                 format!("extension {name}: {file} has changed, which needs slipway upgrade --all --build");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use images::profile::Catalog;
@@ -45,7 +45,7 @@ impl Described {
 
     /// The description that the machines have.
     pub fn deployed(cluster: &Path, catalog: &Catalog) -> Result<Self> {
-        let from = cluster.join(if git::is_encrypted(cluster) { git::APPLIED } else { DEPLOYED });
+        let from = deployed_path(cluster);
         ensure!(
             from.exists(),
             "{} is from an earlier release, and lacks the description that the machines have: run slipway cluster apply \
@@ -114,6 +114,11 @@ impl Described {
 
 fn name(entry: &Value) -> Option<&str> {
     entry.get("name")?.as_str()
+}
+
+/// The directory with the description that the machines have.
+pub(crate) fn deployed_path(cluster: &Path) -> PathBuf {
+    cluster.join(if git::is_encrypted(cluster) { git::APPLIED } else { DEPLOYED })
 }
 
 /// Notes the description that the machines have now.
