@@ -34,14 +34,13 @@ pub fn measure(
         application.kubectl(&format!("run {name} {options} --labels=measured={rest}"))?;
         application.kubectl(&format!("wait pod/{name} --for=condition=Ready --timeout=4m"))
     };
-    for (node, labels) in nodes.into_iter().zip([",two=,three=", ",two=,three=", ",three="]) {
-        pod(&format!("server-{node}"), node, labels)?;
+    for (number, (node, labels)) in
+        nodes.into_iter().zip([",two=,three=", ",two=,three=", ",three="]).enumerate()
+    {
+        pod(&format!("server-{number}"), node, labels)?;
     }
     for name in ["two", "three"] {
-        application.kubectl(&format!(
-            "expose pod server-{} --name={name} --port=8080 --selector={name}=",
-            nodes[0]
-        ))?;
+        application.kubectl(&format!("expose pod server-0 --name={name} --port=8080 --selector={name}="))?;
     }
     pod("client", nodes[1], " -- connect two three")?;
     sleep(Duration::from_secs(5));

@@ -119,7 +119,8 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
         let dns =
             "get pods --namespace=kube-system --selector=k8s-app=kube-dns --output=jsonpath={..nodeName}";
         add("nodes with CoreDNS", application.kubectl(dns)?);
-        let shares = connections::measure(&application, ["w1", "w2", "cp2"], || lab.machine("kill", "w1"))?;
+        // Slipway's control planes lack the server's image.
+        let shares = connections::measure(&application, ["w1", "w2", "w2"], || lab.machine("kill", "w1"))?;
         for (what, share) in ["TCP, 2 endpoints", "TCP, 3 endpoints", "DNS"].into_iter().zip(shares) {
             add(
                 &format!("w1 loses power: success within 5 s: {what}"),
