@@ -41,8 +41,6 @@ pub async fn save(
     let mut name = path.file_name().context("FILE must name a file")?.to_owned();
     name.push(".part");
     let part = path.with_file_name(name);
-    crate::cluster::git::ignore_file(path)?;
-    crate::cluster::git::ignore_file(&part)?;
     let writing = || format!("writing {}", part.display());
     let replies = fan_out::send::<Etcd>(members, &ApiRequest::new(Verb::Etcd), connect_timeout).all().await;
     let (machine, stored) = choose(&replies, stored)?;
@@ -55,6 +53,9 @@ pub async fn save(
         .mode(0o600)
         .open(&part)
         .with_context(writing)?;
+    // These calls would create a missing directory, which may belong to a backup disk that is not mounted.
+    crate::cluster::git::ignore_file(path)?;
+    crate::cluster::git::ignore_file(&part)?;
     let task = progress.task("snapshot", &machine.name, Amount::Unknown);
     let request = ApiRequest::new(Verb::EtcdSnapshot).with_body(&EtcdSnapshotRequest { stored })?;
     let mut received = 0;
