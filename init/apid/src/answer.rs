@@ -146,9 +146,9 @@ impl Api {
     /// The details of a request for the audit log. None if the request needs no entry.
     async fn audited(&self, verb: Verb, input: &Input) -> Option<String> {
         match (verb, input) {
-            (Verb::Probe | Verb::UpgradeOffer, _) => None,
-            // A client polls for the state twice a second. The order to shut down has its own entry.
-            _ if verb.route().method == Method::Get || verb == Verb::ShutdownState => None,
+            // These change nothing. A client polls for the state of a shutdown twice a second.
+            (Verb::Probe | Verb::UpgradeOffer | Verb::ShutdownState, _) => None,
+            _ if verb.route().method == Method::Get => None,
             // Clients ask with an empty body whether a machine knows the request.
             (Verb::TryConfig, Input::Whole(body)) if body.is_empty() => None,
             // A config has secrets. The signature's comment before them has its serial.
