@@ -6,7 +6,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
 
+use crate::api::Client;
 use crate::application::Application;
+use crate::cluster::Cluster;
 
 /// Milliseconds after the loss. Kubernetes marks the Node after 40 to 55 s.
 const WINDOW: std::ops::Range<i64> = 5_000..40_000;
@@ -19,6 +21,13 @@ impl Share {
     pub fn percent(self) -> f64 {
         100.0 * f64::from(self.0) / f64::from(self.1)
     }
+}
+
+/// For kernels and address families with which no test loses a node. flannel only logs a refusal of its rules.
+pub fn check_rules(cluster: &Cluster, node: &str) -> Result<()> {
+    let log = Client::admin(&cluster.files()).text(&["logs", "flannel", "--node", node])?;
+    ensure!(log.contains(", mtu ") && !log.contains("may go to unreachable nodes"), "{log}");
+    Ok(())
 }
 
 /// The client runs on the second node. Returns the shares of a Service on the first two nodes, of one on all three, and

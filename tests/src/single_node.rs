@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use crate::cluster::Cluster;
-use crate::wait;
+use crate::{connections, wait};
 
 /// Long enough for emulation without KVM.
 const TIMEOUT: Duration = Duration::from_secs(900);
@@ -23,5 +23,5 @@ pub fn runs_a_pod(cluster: &Cluster) -> Result<()> {
         cluster.kubectl(&["exec", "deploy/echo", "--", "/http-echo", "get", url])
     })?;
     ensure!(answer.contains("echo"), "the answer is {answer:?}");
-    Ok(())
+    connections::check_rules(cluster, "s1")
 }

@@ -24,10 +24,11 @@ const (
 	// Its elements expire, so that no node stays avoided if this program stops.
 	avoidedNodes = "avoided"
 	avoidedFor   = 10 * time.Second
+	retryChain   = "retry"
 )
 
-// peerRules drop the first packet of a connection after kube-proxy has chosen an avoided node. Conntrack has
-// not stored that choice yet, so the client's retransmission gets another one.
+// peerRules catch the first packet of a connection after kube-proxy has chosen an avoided node. Conntrack has not
+// stored that choice yet, so kube-proxy chooses again for a copy with the original destination.
 type peerRules struct {
 	writer knftables.Interface
 	// knftables would start a process for each read.
@@ -41,6 +42,9 @@ type peerRules struct {
 func writePeerRules(ctx context.Context, f family) (*peerRules, error) {
 	_, subnet, err := net.ParseCIDR(f.subnet)
 	if err != nil {
+		return nil, err
+	}
+	if err := setUpRetryLink(); err != nil {
 		return nil, err
 	}
 	r, s, tunnel := &peerRules{family: nftables.TableFamilyIPv4, mask: subnet.Mask}, syntaxOf(f.subnet), tunnelV4
@@ -58,10 +62,14 @@ func writePeerRules(ctx context.Context, f family) (*peerRules, error) {
 	for name, timeout := range map[string]time.Duration{askedNodes: seenFor, answeringNodes: seenFor, avoidedNodes: avoidedFor} {
 		tx.Add(&knftables.Set{Name: name, Type: s.addressType, Flags: flags, Timeout: &timeout})
 	}
+	tx.Add(&knftables.Chain{Name: retryChain})
+	for _, rule := range retryRules(s) {
+		tx.Add(&knftables.Rule{Chain: retryChain, Rule: rule})
+	}
 	node := func(field string) string { return fmt.Sprintf("%s %s & %s", s.header, field, net.IP(r.mask)) }
 	for hook, rule := range map[knftables.BaseChainHook]string{
-		knftables.PostroutingHook: fmt.Sprintf("ct state new ct status dnat oifname %q update @%s { %s } %[3]s @%s drop",
-			tunnel, askedNodes, node("daddr"), avoidedNodes),
+		knftables.PostroutingHook: fmt.Sprintf("ct state new ct status dnat oifname %q update @%s { %s } %[3]s @%s goto %s",
+			tunnel, askedNodes, node("daddr"), avoidedNodes, retryChain),
 		knftables.PreroutingHook: fmt.Sprintf("ct status & (dnat | assured) == dnat iifname %q ct direction reply update @%s { %s }",
 			tunnel, answeringNodes, node("saddr")),
 	} {
@@ -73,6 +81,30 @@ func writePeerRules(ctx context.Context, f family) (*peerRules, error) {
 	}
 	r.reader, err = nftables.New(nftables.AsLasting())
 	return r, err
+}
+
+// retryRules drop each packet, and send most of them through the retry link first. The others wait for the client's
+// retransmission, which also gets a new choice.
+func retryRules(s syntax) []string {
+	// Any address serves as the next hop of a link without ARP.
+	hops, nextHop := "ttl", "169.254.0.1"
+	if s == ipv6 {
+		hops, nextHop = "hoplimit", "fe80::1"
+	}
+	return []string{
+		// Its conntrack entry would repeat the choice.
+		"ct status confirmed drop",
+		// Each round costs a hop. This ends the loop for a Service without other endpoints, and leaves hops for the way.
+		fmt.Sprintf("%s %s <= 32 drop", s.header, hops),
+		"limit rate over 20000/second burst 1000 packets drop",
+		// A local sender gets an error for the dropped packet. With a copy, its datagram could arrive twice.
+		"meta l4proto udp fib saddr type local drop",
+		fmt.Sprintf("%s daddr set ct original %[1]s daddr", s.header),
+		"tcp dport set ct original proto-dst",
+		"udp dport set ct original proto-dst",
+		fmt.Sprintf("meta l4proto { tcp, udp } dup to %s device %q", nextHop, retryOut),
+		"drop",
+	}
 }
 
 func (r *peerRules) read(set string) (map[netip.Addr]bool, error) {

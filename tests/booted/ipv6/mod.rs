@@ -16,7 +16,7 @@ use e2e::failover::{machine_up, owner_among};
 use e2e::image_load::loaded_image;
 use e2e::outage::longest_gap;
 use e2e::wait::{self, TIMEOUT};
-use e2e::{cli, firewall, metallb, metrics, policies, shared};
+use e2e::{cli, connections, firewall, metallb, metrics, policies, shared};
 use libtest_mimic::Trial;
 use machine_config::families::Family;
 use machine_config::host::url_host;
@@ -70,6 +70,7 @@ fn pods(cluster: &Cluster) -> Result<()> {
     }
     let log = cluster.kubectl(&["logs", "echo"])?;
     ensure!(log.contains("[fd00:10:244:"), "the server has seen no IPv6 address of a pod");
+    connections::check_rules(cluster, "w1")?;
     get(cluster, "http://[fd00:77::1]:5000/v2/").map(drop)
 }
 

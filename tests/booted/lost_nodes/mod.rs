@@ -117,11 +117,10 @@ fn lost_worker(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
     let refusal = |words: &[&str]| anyhow::Ok(String::from_utf8(client.attempt(words)?.stderr)?);
     ensure!(refusal(&["out-of-service", "w1", "--yes"])?.contains("w1 is on"));
     application.during(&["w1"], || {
-        let shares @ [two, three, _] =
-            connections::measure(application, ["w1", "w2", "s1"], || cluster.power("kill", "w1"))?;
+        let shares = connections::measure(application, ["w1", "w2", "s1"], || cluster.power("kill", "w1"))?;
         println!("good and all attempts with two and three endpoints, and of DNS: {shares:?}");
-        // Five independent choices give 96.9 and 99.6 %. Kubernetes alone gives 50 and 67 %.
-        ensure!(two.percent() > 94.0 && three.percent() > 98.5, "{shares:?}");
+        // Kubernetes alone gives 50, 67 and 50 %. The client's retransmissions alone give 96.9, 99.6 and 50 %.
+        ensure!(shares.iter().all(|share| share.percent() >= 99.0), "{shares:?}");
         scene.lost("w1").map(drop)
     })?;
     ensure!(cluster.get(&["pod", "db-0"])?["metadata"]["deletionTimestamp"].is_null());
