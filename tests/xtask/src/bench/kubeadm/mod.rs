@@ -13,7 +13,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use e2e::application::Application;
 use e2e::{connections, wait};
 use lab::{LabDir, LabSpec};
@@ -115,10 +115,8 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
     add("first power-on to all nodes Ready, s", power_on.elapsed().as_secs().to_string());
     if args.lost_worker {
         let application = Application::start(slipway, &lab.name, 2)?;
+        move_dns_to_workers(&application)?;
         application.settle()?;
-        let dns =
-            "get pods --namespace=kube-system --selector=k8s-app=kube-dns --output=jsonpath={..nodeName}";
-        add("nodes with CoreDNS", application.kubectl(dns)?);
         // Slipway's control planes lack the server's image.
         let shares = connections::measure(&application, ["w1", "w2", "w2"], || lab.machine("kill", "w1"))?;
         for (what, share) in ["TCP, 2 endpoints", "TCP, 3 endpoints", "DNS"].into_iter().zip(shares) {
@@ -143,6 +141,21 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
     let gaps = Series::ALL.map(|series| seconds(load.longest_gap(series, Duration::ZERO, load.now())));
     add("outage: upgrade, s", gaps.join(", "));
     Ok(())
+}
+
+/// kubeadm starts both servers on the first control plane, where the loss of a worker would not affect them.
+fn move_dns_to_workers(application: &Application) -> Result<()> {
+    const PODS: &str = "pods --namespace=kube-system --selector=k8s-app=kube-dns";
+    application.kubectl("cordon cp1 cp2 cp3")?;
+    wait::until("each worker has a DNS server", TIMEOUT, || {
+        application.kubectl("rollout status deployment/coredns --namespace=kube-system --timeout=2m")?;
+        let nodes = application.kubectl(&format!("get {PODS} --output=jsonpath={{..nodeName}}"))?;
+        if ["w1 w2", "w2 w1"].contains(&nodes.as_str()) {
+            return Ok(());
+        }
+        application.kubectl(&format!("delete {PODS}"))?;
+        bail!("they ran on {nodes}")
+    })
 }
 
 fn measure_running(system: &dyn System, lab: &Lab, mut add: impl FnMut(&str, String)) -> Result<()> {
