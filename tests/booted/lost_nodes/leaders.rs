@@ -29,11 +29,15 @@ pub fn test(setting: &str) -> Result<()> {
         cluster.kubectl(&["get", "pods", "--all-namespaces", "--selector=pod-template-hash", "--output=name"])
     };
     let before = pods()?;
-    for seconds in [11, 20, 3, 70] {
-        for kind in ["pause", "cut"] {
+    let (durations, kinds) = ([11, 20, 3, 70], ["pause", "cut"]);
+    for seconds in durations {
+        for kind in kinds {
             fault(cluster, kind, seconds).with_context(|| format!("a {kind} of {seconds} s"))?;
         }
     }
+    // A controller with an old cache can add a pod after its round has ended.
+    let of_jobs = cluster.kubectl(&["get", "pods", "--selector=round", "--output=name"])?;
+    ensure!(of_jobs.lines().count() == JOBS * durations.len() * kinds.len(), "the Jobs' pods are {of_jobs}");
     let after = pods()?;
     ensure!(after == before || setting.contains("true"), "pods were replaced: {before} and then {after}");
     Ok(())
