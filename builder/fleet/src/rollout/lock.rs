@@ -75,13 +75,8 @@ impl Lock {
 
     /// Takes the lock again after a restore, which has brought back that of the `former` operator.
     pub async fn take_back(&self, former: &str) -> Result<()> {
-        let (as_former, own) =
-            (Holder { operator: former.to_owned(), ..self.lease.clone() }, &self.lease.operator);
-        match as_former.update(Some(own), None).await {
-            // If the snapshot has no holder, the renewal has taken the lock already.
-            Err(_) => self.lease.update(Some(own), None).await.context("locking the restored cluster"),
-            taken => taken,
-        }
+        let taken = self.lease.update_from(Some(former), Some(&self.lease.operator), None).await;
+        taken.context("locking the restored cluster")
     }
 
     /// Records the machines that change next. Fails unless this operator is known to have the lock.
@@ -175,9 +170,19 @@ impl Holder {
 
     /// Changes the Lease of this operator.
     async fn update(&self, holder: Option<&str>, machines: Option<&[String]>) -> Result<()> {
+        self.update_from(None, holder, machines).await
+    }
+
+    /// Changes the Lease of this operator, or of the `former` one.
+    async fn update_from(
+        &self,
+        former: Option<&str>,
+        holder: Option<&str>,
+        machines: Option<&[String]>,
+    ) -> Result<()> {
         loop {
             let lease = self.read().await?;
-            if self.other_holder(&lease).is_some() {
+            if self.other_holder(&lease).is_some_and(|other| Some(other) != former) {
                 bail!(self.refusal(&lease));
             }
             if self.write(&lease, holder, machines).await? {
