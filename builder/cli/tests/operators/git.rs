@@ -117,6 +117,13 @@ fn a_removal_outlasts_a_revert() {
 }
 
 #[test]
+fn a_damaged_key_does_not_hide_that_removals_are_unchecked() {
+    let Some(team) = Team::new() else { return };
+    team.run("ann", "slipway cluster encrypt . --remove bob; echo damaged > ~/ann.key");
+    has(&team.exits(1, "ann", "slipway cluster apply ."), "not checking that removed operators");
+}
+
+#[test]
 fn a_push_without_a_key_grants_nothing() {
     let Some(team) = Team::new() else { return };
     team.run("ann", "echo added $(key eve) eve >> operators.txt; slipway cluster encrypt . --remove bob");

@@ -14,6 +14,7 @@ use node_api::request::EtcdSnapshotRequest;
 use progress::{Amount, Outcome, Progress};
 use sha2::{Digest, Sha256};
 
+use crate::cluster::git;
 use crate::node::fan_out::{self, Reply};
 use crate::node::{ApiRequest, Connection, Machine, Target};
 
@@ -38,24 +39,10 @@ pub async fn save(
     path: &Path,
     progress: &Progress,
 ) -> Result<(String, u64)> {
-    let mut name = path.file_name().context("FILE must name a file")?.to_owned();
-    name.push(".part");
-    let part = path.with_file_name(name);
-    let writing = || format!("writing {}", part.display());
     let replies = fan_out::send::<Etcd>(members, &ApiRequest::new(Verb::Etcd), connect_timeout).all().await;
     let (machine, stored) = choose(&replies, stored)?;
-    let mut options = File::options();
-    let mut file = options
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&part)
-        .with_context(writing)?;
-    // These calls would create a missing directory, which may belong to a backup disk that is not mounted.
-    crate::cluster::git::ignore_file(path)?;
-    crate::cluster::git::ignore_file(&part)?;
+    let (mut file, part) = create_part(path)?;
+    let writing = || format!("writing {}", part.display());
     let task = progress.task("snapshot", &machine.name, Amount::Unknown);
     let request = ApiRequest::new(Verb::EtcdSnapshot).with_body(&EtcdSnapshotRequest { stored })?;
     let mut received = 0;
@@ -71,6 +58,19 @@ pub async fn save(
     fs::rename(&part, path).with_context(|| format!("writing {}", path.display()))?;
     task.finish(Outcome::Done(path.display().to_string()));
     Ok((machine.name.clone(), received))
+}
+
+/// Creates the file that becomes `path`. A missing directory is an error: it may be on a backup disk that is not mounted.
+fn create_part(path: &Path) -> Result<(File, PathBuf)> {
+    let mut name = path.file_name().context("FILE must name a file")?.to_owned();
+    name.push(".part");
+    let part = path.with_file_name(name);
+    let file = File::options().read(true).write(true).create(true).truncate(true).mode(0o600).open(&part);
+    let file = file.with_context(|| format!("writing {}", part.display()))?;
+    // Only now, because these calls create directories.
+    git::ignore_series(path)?;
+    git::ignore_series(&part)?;
+    Ok((file, part))
 }
 
 /// The machine to ask, and the name of the stored snapshot. Followers have less to do than the leader.
@@ -189,6 +189,25 @@ mod tests {
         assert_eq!(chosen(Some("2026-01-01")).unwrap().0, "etcd1");
         assert!(chosen(Some("2025-01-01")).is_err());
         assert!(choose(&replies[..1], None).unwrap_err().to_string().contains("--stored"));
+    }
+
+    #[test]
+    fn a_snapshot_does_not_create_the_directory_of_an_unmounted_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        let error = create_part(&directory.path().join("backup/etcd.db")).unwrap_err();
+        assert!(format!("{error:#}").contains("backup/etcd.db.part: No such file"), "{error:#}");
+        assert!(!directory.path().join("backup").exists());
+    }
+
+    #[test]
+    fn nightly_snapshots_in_a_repository_share_their_rules_for_git() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join(".git")).unwrap();
+        for day in ["09", "10", "11"] {
+            create_part(&directory.path().join(format!("etcd-{day}.db"))).unwrap();
+        }
+        let rules = fs::read_to_string(directory.path().join(".gitignore")).unwrap();
+        assert_eq!(rules, "/etcd-[0-9][0-9].db\n/etcd-[0-9][0-9].db.part\n");
     }
 
     #[test]

@@ -54,6 +54,15 @@ pub fn ignore_directory(directory: &Path) -> Result<()> {
 /// Call it before writing a secret to a path that the user has chosen. Does nothing outside repositories and encrypted
 /// clusters.
 pub fn ignore_file(path: &Path) -> Result<()> {
+    ignore(path, |pattern| pattern)
+}
+
+/// As [`ignore_file`], for a name that may contain a date or a counter. One rule covers all names with other digits.
+pub fn ignore_series(path: &Path) -> Result<()> {
+    ignore(path, |pattern| pattern.replace(|c: char| c.is_ascii_digit(), "[0-9]"))
+}
+
+fn ignore(path: &Path, widen: fn(String) -> String) -> Result<()> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
     let parent = if parent == Path::new("") { Path::new(".") } else { parent };
     let directory = fs::create_dir_all(parent).and_then(|()| parent.canonicalize());
@@ -67,5 +76,5 @@ pub fn ignore_file(path: &Path) -> Result<()> {
     }
     let escape = |c| r"\*?[ ".contains(c).then_some('\\').into_iter().chain([c]);
     let name: String = name.to_string_lossy().chars().flat_map(escape).collect();
-    add_lines(&directory.join(FILE), [format!("/{name}")])
+    add_lines(&directory.join(FILE), [format!("/{}", widen(name))])
 }

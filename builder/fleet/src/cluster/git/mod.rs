@@ -15,7 +15,7 @@ use images::profile::Catalog;
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 
-pub use self::ignore::{ignore_directory, ignore_file, write_ignored};
+pub use self::ignore::{ignore_directory, ignore_file, ignore_series, write_ignored};
 use super::age_file::Recipients;
 use super::create::{write_admin, write_description, write_inventory};
 use super::directory::{self, ENCRYPTED_SECRETS, MACHINES};
@@ -106,8 +106,15 @@ fn write_archive(directory: &Path, recipients: &Recipients) -> Result<()> {
 /// Encrypts again what a merge, a revert or an interrupted command has left open to a removed operator.
 fn enforce_removals(directory: &Path) -> Result<()> {
     // `serve` needs no key in an unpacked clone, and often runs as another user.
-    let has_key = age_file::own_recipients().is_ok();
+    let has_key = age_file::key_path().is_ok_and(|path| path.exists());
     if !is_encrypted(directory) || !has_key || operators::removed_keys(directory)?.is_empty() {
+        return Ok(());
+    }
+    if let Err(error) = age_file::own_recipients() {
+        tracing::warn!(
+            "not checking that removed operators cannot decrypt {}: {error:#}",
+            directory.display()
+        );
         return Ok(());
     }
     let (secrets, stored) = (directory::read_secrets(directory)?, directory::read_stored_secrets(directory)?);
