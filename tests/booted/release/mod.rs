@@ -20,6 +20,7 @@ pub fn on_qemu() -> Vec<Trial> {
         trial("the_iso_image_installs_itself_and_takes_the_update", iso_and_update),
         trial("the_network_boot_files_enrol_a_machine", network),
         trial("its_slipway_finds_all_that_it_needs_in_its_sources", offline),
+        trial("its_slipway_finds_the_compiled_components_in_its_cache", cache),
     ]
 }
 
@@ -34,7 +35,7 @@ impl Release {
         let files =
             cli::path()?.ancestors().nth(2).context("finding cargo's directory")?.join("release-test");
         let directory = tempfile::tempdir().context("creating a directory for the release")?;
-        for name in ["slipway", "slipway-network-boot", "slipway-updates"] {
+        for name in ["slipway", "slipway-network-boot", "slipway-updates", "slipway-cache"] {
             let archive = files.join(format!("{name}.tar.zst"));
             let mut tar = Command::new("tar");
             tar.args(["--extract", "--use-compress-program=zstd --long=29", "--file"]).arg(&archive);
@@ -46,6 +47,16 @@ impl Release {
 
     fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join("slipway").join(name)
+    }
+
+    /// Runs the release's `slipway` with a store of its own.
+    fn run_offline(&self, arguments: &[&str]) -> Result<()> {
+        let mut command = Command::new(self.path("slipway"));
+        command.arg("--offline").args(arguments).current_dir(self.directory.path());
+        command.env("SLIPWAY_STORE", self.path("store")).env("CARGO_HOME", self.path("no-cargo"));
+        let output = command.output().context("starting the release's slipway")?;
+        ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
     }
 
     /// Puts a file of the release where labs look for it below `images`.
@@ -95,15 +106,16 @@ fn offline(release: &Release) -> Result<()> {
     let sources = text(&release.files.join("slipway-sources.tar.zst"));
     let all = "fetch lb single --component slipway --component kernel-um --tools boot --tools qemu";
     let some = "build --component haproxy";
-    for arguments in [vec!["fetch", "--input", &sources], all.split(' ').collect(), some.split(' ').collect()]
-    {
-        let mut command = Command::new(release.path("slipway"));
-        command.arg("--offline").args(&arguments).current_dir(release.directory.path());
-        command.env("SLIPWAY_STORE", release.path("store")).env("CARGO_HOME", release.path("no-cargo"));
-        let output = command.output().context("starting the release's slipway")?;
-        ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    }
-    Ok(())
+    [vec!["fetch", "--input", &sources], all.split(' ').collect(), some.split(' ').collect()]
+        .iter()
+        .try_for_each(|arguments| release.run_offline(arguments))
+}
+
+/// The store has no sources, so a miss fails.
+fn cache(release: &Release) -> Result<()> {
+    let key = format!("--cache-key={}", text(&release.files.join("slipway.pub")));
+    let components = ["--component=init", "--component=kubernetes-server", "--component=kernel-um"];
+    release.run_offline(&[&["build", "--cache=slipway/cache", &key][..], &components].concat())
 }
 
 fn version_of(images: &Path) -> Result<String> {
