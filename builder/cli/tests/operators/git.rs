@@ -120,7 +120,10 @@ fn a_removal_outlasts_a_revert() {
 fn a_damaged_key_does_not_hide_that_removals_are_unchecked() {
     let Some(team) = Team::new() else { return };
     team.run("ann", "slipway cluster encrypt . --remove bob; echo damaged > ~/ann.key");
-    has(&team.exits(1, "ann", "slipway cluster apply ."), "not checking that removed operators");
+    has(
+        &team.exits(1, "ann", "slipway serve --cluster . --pool none"),
+        "not checking that removed operators",
+    );
 }
 
 #[test]
