@@ -41,7 +41,8 @@ static SLIPWAY_IS_BUILT: OnceLock<()> = OnceLock::new();
 /// The `slipway` of this checkout, built first if necessary.
 pub fn slipway(args: &[&str]) -> Result<Command> {
     if SLIPWAY_IS_BUILT.get().is_none() {
-        loud(&mut cargo(&["build", "--package", "slipway"]))?;
+        // With --package, cargo would choose other features, and compile most crates again.
+        loud(&mut cargo(&["build", "--bin", "slipway"]))?;
         SLIPWAY_IS_BUILT.get_or_init(|| ());
     }
     Ok(command(&slipway_path().to_string_lossy(), args))

@@ -16,7 +16,7 @@ pub fn run(args: &Args) -> Result<()> {
         bail!("--minutes must be at least 1");
     }
     loud(&mut slipway(&["build", "--component", "kernel-um"])?)?;
-    let mut soak = cargo(&["test", "--package", "init", "--test", "pid1", "--", "random_kills"]);
+    let mut soak = cargo(&["test", "--test", "pid1", "--", "random_kills"]);
     soak.env("SLIPWAY", slipway_path()).env("SLIPWAY_DRIVER", "uml").env("TEST_SHOW", "1");
     loud(soak.env("SLIPWAY_SOAK_SECONDS", (args.minutes * 60).to_string()))
 }
