@@ -37,11 +37,17 @@ fn required_files(go_mod: &str, go_sum: &str) -> Vec<String> {
     let required: BTreeSet<(&str, &str)> = words.clone().zip(words.skip(1)).collect();
     let modules = go_sum.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
-        words.next().zip(words.next())
+        let (path, version) = words.next().zip(words.next())?;
+        match version.strip_suffix("/go.mod") {
+            None => Some((path, version)),
+            // `go mod download` also wants a required module that no package imports, and whose code has no checksum.
+            Some(version) => (!required.contains(&(path, "=>"))).then_some((path, version)),
+        }
     });
+    let modules: BTreeSet<_> = modules.filter(|module| required.contains(module)).collect();
     let files =
         |(path, version)| ["info", "mod", "zip"].map(|end| escaped(&format!("{path}/@v/{version}.{end}")));
-    modules.filter(|module| required.contains(module)).flat_map(files).collect()
+    modules.into_iter().flat_map(files).collect()
 }
 
 /// Module proxies write `!a` for `A`.
@@ -153,6 +159,14 @@ mod tests {
         let go_sum = "a.example/Big v1.0.0 h1:a\na.example/Big v1.0.0/go.mod h1:b\n\
                       a.example/test v2.0.0 h1:c\na.example/test v2.0.0/go.mod h1:d\n";
         let expected = ["info", "mod", "zip"].map(|end| format!("a.example/!big/@v/v1.0.0.{end}"));
+        assert_eq!(required_files(go_mod, go_sum), expected);
+    }
+
+    #[test]
+    fn a_required_module_needs_its_code_even_if_no_package_imports_it() {
+        let go_mod = "require a.example/unused v1.1.0 // indirect\n";
+        let go_sum = "a.example/unused v1.0.0/go.mod h1:a\na.example/unused v1.1.0/go.mod h1:b\n";
+        let expected = ["info", "mod", "zip"].map(|end| format!("a.example/unused/@v/v1.1.0.{end}"));
         assert_eq!(required_files(go_mod, go_sum), expected);
     }
 }
