@@ -27,7 +27,7 @@ impl Squid {
         let config = directory.path().join("squid.conf");
         fs::write(&config, configuration(&tree, directory.path(), port)).unwrap();
         let process = loader(&tree, "usr/sbin/squid-gnutls")
-            .args(["-N", "-f"])
+            .args(["-N", "-n", &service_name(port), "-f"])
             .arg(&config)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -69,7 +69,15 @@ impl Drop for Squid {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
+        for segment in ["metadata", "queues", "readers"] {
+            let _ = fs::remove_file(format!("/dev/shm/{}-cf__{segment}.shm", service_name(self.port)));
+        }
     }
+}
+
+/// Squid names its shared memory after this, and fails if another user's segments exist.
+fn service_name(port: u16) -> String {
+    format!("slipway{port}")
 }
 
 /// Debian's configuration with other paths and another port.
