@@ -40,7 +40,7 @@ fn required_files(go_mod: &str, go_sum: &str) -> Vec<String> {
         let (path, version) = words.next().zip(words.next())?;
         match version.strip_suffix("/go.mod") {
             None => Some((path, version)),
-            // `go mod download` also wants a required module that no package imports, and whose code has no checksum.
+            // go.sum has only this line for a required module that no package imports. `go mod download` needs its code, too.
             Some(version) => (!required.contains(&(path, "=>"))).then_some((path, version)),
         }
     });
