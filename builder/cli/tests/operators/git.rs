@@ -119,11 +119,12 @@ fn a_removal_outlasts_a_revert() {
 #[test]
 fn a_damaged_key_does_not_hide_that_removals_are_unchecked() {
     let Some(team) = Team::new() else { return };
-    team.run("ann", "slipway cluster encrypt . --remove bob; echo damaged > ~/ann.key");
-    has(
-        &team.exits(1, "ann", "slipway serve --cluster . --pool none"),
-        "not checking that removed operators",
-    );
+    team.run("ann", "slipway cluster encrypt . --remove bob");
+    // A loop of links fails like a directory without permissions, also for root.
+    for damage in ["echo damaged > ~/ann.key", "rm ~/ann.key; ln -s ann.key ~/ann.key"] {
+        let printed = team.exits(1, "ann", &format!("{damage}; slipway serve --cluster . --pool none"));
+        has(&printed, "not checking that removed operators");
+    }
 }
 
 #[test]
