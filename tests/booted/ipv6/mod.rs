@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
+use e2e::application::Application;
 use e2e::cluster::Cluster;
+use e2e::connections::{self, Servers};
 use e2e::echo::{self, get};
 use e2e::failover::{machine_up, owner_among};
 use e2e::image_load::loaded_image;
 use e2e::outage::longest_gap;
 use e2e::wait::{self, TIMEOUT};
-use e2e::{cli, connections, firewall, metallb, metrics, policies, shared};
+use e2e::{cli, firewall, metallb, metrics, policies, shared};
 use libtest_mimic::Trial;
 use machine_config::families::Family;
 use machine_config::host::url_host;
@@ -42,7 +44,10 @@ pub fn trials() -> Vec<Trial> {
         ]
     };
     let conversion = shared::alone("ipv6::a_running_cluster_becomes_dual_stack_and_grows", conversion::run);
-    ["dual", "only"].into_iter().flat_map(all).chain([conversion]).collect()
+    let lost_worker = Trial::test("ipv6::only::connections_avoid_a_lost_worker", || {
+        shared::run("only", || boot("only"), lost_worker)
+    });
+    ["dual", "only"].into_iter().flat_map(all).chain([lost_worker, conversion]).collect()
 }
 
 fn boot(stack: &str) -> Result<Cluster> {
@@ -141,6 +146,18 @@ fn lose(cluster: &Cluster, machine: &str, server: SocketAddr) -> Result<()> {
 fn virtual_address(cluster: &Cluster) -> Result<()> {
     let api = forward(cluster, "[fd00:77::100]:6443")?;
     (0..2).try_for_each(|_| lose(cluster, owner_among(cluster, &["lb1", "lb2"])?, api))
+}
+
+fn lost_worker(cluster: &Cluster) -> Result<()> {
+    let application = Application::start(|words| cli::command(words), cluster.lab(), 2)?;
+    application.settle()?;
+    let servers = Servers::start(&application, ["w1", "w2", "w2"])?;
+    servers.client("connecting", "w2", "two")?;
+    let [share] = servers.measure([("connecting", "two")], || cluster.power("kill", "w1"))?;
+    cluster.power("start", "w1")?;
+    println!("good and all attempts: {share:?}");
+    ensure!(share.percent() >= 99.0, "{share:?}");
+    machine_up(cluster, "w1")
 }
 
 fn member(cluster: &Cluster) -> Result<()> {

@@ -12,9 +12,10 @@ use anyhow::{Context, Result, ensure};
 use e2e::api::Client;
 use e2e::application::Application;
 use e2e::cluster::Cluster;
+use e2e::connections::Servers;
 use e2e::nodes::rebooted;
 use e2e::wait::{self, TIMEOUT};
-use e2e::{changes, cli, connections, diary, shared};
+use e2e::{changes, cli, diary, shared};
 use jiff::Timestamp;
 use libtest_mimic::Trial;
 use serde_json::json;
@@ -117,10 +118,7 @@ fn lost_worker(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
     let refusal = |words: &[&str]| anyhow::Ok(String::from_utf8(client.attempt(words)?.stderr)?);
     ensure!(refusal(&["out-of-service", "w1", "--yes"])?.contains("w1 is on"));
     application.during(&["w1"], || {
-        let shares = connections::measure(application, ["w1", "w2", "s1"], || cluster.power("kill", "w1"))?;
-        println!("good and all attempts with two and three endpoints, and of DNS: {shares:?}");
-        // Kubernetes alone gives 50, 67 and 50 %. The client's retransmissions alone give 96.9, 99.6 and 50 %.
-        ensure!(shares.iter().all(|share| share.percent() >= 99.0), "{shares:?}");
+        connections_avoid_w1(scene)?;
         scene.lost("w1").map(drop)
     })?;
     ensure!(cluster.get(&["pod", "db-0"])?["metadata"]["deletionTimestamp"].is_null());
@@ -134,6 +132,29 @@ fn lost_worker(scene @ Scene { cluster, application }: &Scene) -> Result<()> {
         taints.is_null().then_some(()).with_context(|| taints.to_string())
     })?;
     application.kubectl("delete statefulset db").map(drop)
+}
+
+fn connections_avoid_w1(Scene { cluster, application }: &Scene) -> Result<()> {
+    cluster.apply(include_str!("policies.yaml"))?;
+    let servers = Servers::start(application, ["w1", "w2", "s1"])?;
+    for (client, services) in [("client", "two three"), ("allowed", "two"), ("refused", "two")] {
+        servers.client(client, "w2", services)?;
+    }
+    wait::until("the policy allows server-0", TIMEOUT, || {
+        let log = application.kubectl("logs refused")?;
+        ensure!(log.lines().any(|line| line.starts_with("two") && line.ends_with("true")), "{log}");
+        Ok(())
+    })?;
+    let pairs =
+        [("refused", "two"), ("allowed", "two"), ("client", "two"), ("client", "three"), ("client", "dns")];
+    let shares = servers.measure(pairs, || cluster.power("kill", "w1"))?;
+    application.kubectl("delete networkpolicy allowed refused")?;
+    println!("good and all attempts of {pairs:?}: {shares:?}");
+    let [refused, others @ ..] = shares;
+    ensure!(refused.0 == 0, "connections have reached a server that their policy does not allow");
+    // Kubernetes alone gives 50 % with two endpoints, and the client's retransmissions alone 96.9 %.
+    ensure!(others.iter().all(|share| share.percent() >= 99.0), "{others:?}");
+    Ok(())
 }
 
 /// CloudNativePG promotes a replica when the primary is not Ready, and relies on its liveness probe to stop it before.

@@ -1,4 +1,4 @@
-//! `cargo xtask bench kubeadm`: the same six machines with Slipway, and with Debian and kubeadm.
+//! `cargo xtask bench kubeadm`: the same seven machines with Slipway, and with Debian and kubeadm.
 //!
 //! Both run the same kernel and the same builds of Kubernetes, etcd and containerd, one after the other.
 
@@ -7,15 +7,17 @@ mod images;
 mod ours;
 mod ports;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use e2e::application::Application;
-use e2e::{connections, wait};
+use e2e::connections::Servers;
+use e2e::wait;
 use lab::{LabDir, LabSpec};
 use serde_json::{Map, Value};
 
@@ -26,7 +28,7 @@ use crate::run::{quiet, slipway, target_dir};
 
 /// One machine of each role.
 const SAMPLES: [&str; 3] = ["lb1", "cp2", "w1"];
-const NODES: [&str; 4] = ["cp1", "cp2", "cp3", "w1"];
+const NODES: [&str; 5] = ["cp1", "cp2", "cp3", "w1", "w2"];
 /// Events of `bench ha`. `cp1` is the leader of etcd.
 const FAULTS: [&str; 3] = ["cp-killed", "lb-killed", "all-killed"];
 /// Time between Ready and the measurement of memory.
@@ -38,10 +40,10 @@ pub struct Args {
     /// Leave out the upgrades, which take half of the time
     #[arg(long)]
     no_upgrade: bool,
-    /// Leave out memory, ports and outages
+    /// Measure only the boot and the upgrade
     #[arg(long, conflicts_with_all = ["no_upgrade", "lost_worker"])]
     only_upgrade: bool,
-    /// Add a second worker, and measure only what an application notices when the first one loses power
+    /// Measure only the boot, and the connections of a pod when a worker loses power
     #[arg(long)]
     lost_worker: bool,
     /// Keep the lab of a system that has failed
@@ -75,7 +77,7 @@ type Figures = Vec<(String, String)>;
 
 pub fn run(args: &Args) -> Result<()> {
     let work = target_dir().join("bench-kubeadm");
-    let ours = ours::Slipway::build(&work.join("slipway"), args.lost_worker)?;
+    let ours = ours::Slipway::build(&work.join("slipway"))?;
     let is_chosen = |name: &str| args.only.as_ref().is_none_or(|only| only == name);
     let debian = is_chosen("kubeadm")
         .then(|| debian::Debian::build(&work.join("debian"), ours.template()?))
@@ -113,26 +115,19 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
     let power_on = system.start(lab)?;
     wait_until_ready(lab)?;
     add("first power-on to all nodes Ready, s", power_on.elapsed().as_secs().to_string());
-    if args.lost_worker {
-        let application = Application::start(slipway, &lab.name, 2)?;
-        move_dns_to_workers(&application)?;
-        application.settle()?;
-        // Slipway's control planes lack the server's image.
-        let shares = connections::measure(&application, ["w1", "w2", "w2"], || lab.machine("kill", "w1"))?;
-        for (what, share) in ["TCP, 2 endpoints", "TCP, 3 endpoints", "DNS"].into_iter().zip(shares) {
-            add(
-                &format!("w1 loses power: success within 5 s: {what}"),
-                format!("{:.1} % of {}", share.percent(), share.1),
-            );
-        }
-        return Ok(());
-    }
-    if !args.only_upgrade {
+    if !args.only_upgrade && !args.lost_worker {
         measure_running(system, lab, &mut add)?;
     }
-    if args.no_upgrade {
-        return Ok(());
+    if !args.no_upgrade && !args.lost_worker {
+        measure_upgrade(system, lab, &mut add)?;
     }
+    if !args.only_upgrade {
+        measure_lost_worker(lab, &mut add)?;
+    }
+    Ok(())
+}
+
+fn measure_upgrade(system: &dyn System, lab: &Lab, mut add: impl FnMut(&str, String)) -> Result<()> {
     wait_until_ready(lab)?;
     let load = Load::start(&lab.endpoint()?, &Series::ALL)?;
     system.upgrade(lab)?;
@@ -143,18 +138,42 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
     Ok(())
 }
 
+fn measure_lost_worker(lab: &Lab, mut add: impl FnMut(&str, String)) -> Result<()> {
+    wait_until_ready(lab)?;
+    let application = Application::start(slipway, &lab.name, 2)?;
+    move_dns_to_workers(&application)?;
+    application.settle()?;
+    // Slipway's control planes lack the server's image.
+    let servers = Servers::start(&application, ["w1", "w2", "w2"])?;
+    servers.client("client", "w2", "two three")?;
+    let pairs = ["two", "three", "dns"].map(|target| ("client", target));
+    let shares = servers.measure(pairs, || lab.machine("kill", "w1"))?;
+    for (what, share) in ["TCP, 2 endpoints", "TCP, 3 endpoints", "DNS"].into_iter().zip(shares) {
+        add(
+            &format!("w1 loses power: success within 5 s: {what}"),
+            format!("{:.1} % of {}", share.percent(), share.1),
+        );
+    }
+    Ok(())
+}
+
 /// kubeadm starts both servers on the first control plane, where the loss of a worker would not affect them.
 fn move_dns_to_workers(application: &Application) -> Result<()> {
-    const PODS: &str = "pods --namespace=kube-system --selector=k8s-app=kube-dns";
     application.kubectl("cordon cp1 cp2 cp3")?;
     wait::until("each worker has a DNS server", TIMEOUT, || {
         application.kubectl("rollout status deployment/coredns --namespace=kube-system --timeout=2m")?;
-        let nodes = application.kubectl(&format!("get {PODS} --output=jsonpath={{..nodeName}}"))?;
-        if ["w1 w2", "w2 w1"].contains(&nodes.as_str()) {
-            return Ok(());
+        let pods = application.kubectl(
+            "get pods --namespace=kube-system --selector=k8s-app=kube-dns --field-selector=status.phase=Running \
+             --no-headers --output=custom-columns=NAME:metadata.name,NODE:spec.nodeName",
+        )?;
+        let mut without = BTreeSet::from(["w1", "w2"]);
+        let mut places = pods.lines().filter_map(|line| line.split_once(' '));
+        let misplaced = places.find(|(_, node)| !without.remove(node.trim()));
+        if let Some((name, _)) = misplaced {
+            application.kubectl(&format!("delete pod {name} --namespace=kube-system"))?;
         }
-        application.kubectl(&format!("delete {PODS}"))?;
-        bail!("they ran on {nodes}")
+        ensure!(misplaced.is_none() && without.is_empty(), "{pods}");
+        Ok(())
     })
 }
 

@@ -23,18 +23,13 @@ pub struct Slipway {
 }
 
 impl Slipway {
-    pub fn build(work: &Path, has_second_worker: bool) -> Result<Self> {
+    pub fn build(work: &Path) -> Result<Self> {
         make_empty(work)?;
         let ours = Self { work: work.to_owned() };
         run(&["keys", "new", "--if-absent", "--no-passphrase"])?;
-        let description = if has_second_worker {
-            DESCRIPTION.replace("# With --lost-worker: ", "")
-        } else {
-            DESCRIPTION.to_owned()
-        };
-        for (name, text) in [("changed", format!("{description}{CHANGE}")), ("cluster", description)] {
+        for (name, change) in [("changed", CHANGE), ("cluster", "")] {
             let file = ours.path(&format!("{name}.toml"));
-            fs::write(&file, text).with_context(|| format!("writing {file}"))?;
+            fs::write(&file, format!("{DESCRIPTION}{change}")).with_context(|| format!("writing {file}"))?;
             run(&["cluster", "new", &file, "--output", &ours.path(name)])?;
         }
         let build = ["build", "--artifact=update", "stacked", "worker", "--out"];
