@@ -1,4 +1,4 @@
-//! Clients that read and write a ConfigMap through the cluster's endpoint every 100 ms.
+//! Clients that read and write a ConfigMap through the cluster's endpoint.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,11 +12,22 @@ use ureq::Agent;
 use super::endpoint::{CONFIG_MAPS, Endpoint};
 use super::gap::{self, Gap, Request};
 
-const INTERVAL: Duration = Duration::from_millis(100);
-/// Each has its own gaps. More requests are too many for ten machines on two CPUs.
-const KEPT_INTERVAL: Duration = Duration::from_millis(200);
 /// Clients with kept connections per operation, so that every control plane serves one.
 const KEPT: usize = 3;
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct Rate {
+    /// Wait this long between new connections, and twice as long on kept ones. Raise it if the clients saturate the CPUs
+    // A second without a success counts as an outage.
+    #[arg(long, value_name = "MS", default_value_t = 100, value_parser = clap::value_parser!(u64).range(10..=400))]
+    interval: u64,
+}
+
+impl Rate {
+    fn interval(self, series: Series) -> Duration {
+        Duration::from_millis(self.interval) * if series.keeps { 2 } else { 1 }
+    }
+}
 
 /// What a client does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +73,7 @@ pub struct Load {
 }
 
 impl Load {
-    pub fn start(endpoint: &Endpoint, all: &'static [Series]) -> Result<Self> {
+    pub fn start(endpoint: &Endpoint, all: &'static [Series], rate: Rate) -> Result<Self> {
         let mut clients = Vec::new();
         for &series in all {
             for _ in 0..if series.keeps { KEPT } else { 1 } {
@@ -75,7 +86,7 @@ impl Load {
         let load = Load { start: Instant::now(), series: all, clients, stop: Arc::default() };
         for client in &load.clients {
             let (client, stop, start) = (client.clone(), Arc::clone(&load.stop), load.start);
-            thread::spawn(move || client.run(start, &stop));
+            thread::spawn(move || client.run(start, rate.interval(client.series), &stop));
         }
         Ok(load)
     }
@@ -120,7 +131,7 @@ impl Client {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn run(&self, start: Instant, stop: &AtomicBool) {
+    fn run(&self, start: Instant, interval: Duration, stop: &AtomicBool) {
         let mut next = Instant::now();
         for number in 0_u64.. {
             if stop.load(Ordering::Relaxed) {
@@ -133,7 +144,6 @@ impl Client {
                 let client = self.clone();
                 thread::spawn(move || client.request(number, start));
             }
-            let interval = if self.series.keeps { KEPT_INTERVAL } else { INTERVAL };
             next = (next + interval).max(Instant::now());
             thread::sleep(next.saturating_duration_since(Instant::now()));
         }

@@ -22,7 +22,7 @@ use crate::run::{build_slipway_for_tests, loud, quiet, slipway, target_dir};
 use application::{Figures, Observer};
 use events::{EVENTS, EVENTS_OF_THREE, Event, Lab};
 use gap::{Gap, Request};
-use load::{Load, Series};
+use load::{Load, Rate, Series};
 use workload::{History, Workload};
 
 /// How long clients are observed after each event, at least.
@@ -56,6 +56,8 @@ pub struct Args {
     /// Also write registers and lists during all events, and check that no acknowledged write is lost
     #[arg(long)]
     check: bool,
+    #[command(flatten)]
+    rate: Rate,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -122,6 +124,7 @@ pub fn run(args: &Args) -> Result<()> {
         measure_all(
             &lab,
             order(&events, args),
+            args.rate,
             args.check,
             (Lab::wait_for_etcd, observer.as_ref()),
             &mut outcomes,
@@ -178,6 +181,7 @@ type Settle = fn(&Lab) -> Result<()>;
 pub(super) fn measure_all(
     lab: &Lab,
     events: impl Iterator<Item = &'static Event>,
+    rate: Rate,
     check: bool,
     (settle, observer): (Settle, Option<&Observer>),
     outcomes: &mut Vec<Outcome>,
@@ -185,7 +189,7 @@ pub(super) fn measure_all(
     lab.wait_until_up()?;
     let endpoint = lab.endpoint()?;
     // Both kinds of clients together need more than two cores.
-    let load = Load::start(&endpoint, if observer.is_some() { &[] } else { &Series::ALL })?;
+    let load = Load::start(&endpoint, if observer.is_some() { &[] } else { &Series::ALL }, rate)?;
     let mut history = History::default();
     eprintln!("{}", observer.map_or_else(|| HEAD.to_owned(), |_| application::head()));
     for event in events {

@@ -22,7 +22,7 @@ use lab::{LabDir, LabSpec};
 use serde_json::{Map, Value};
 
 use super::ha::events::{EVENTS, Lab};
-use super::ha::load::{Load, Series};
+use super::ha::load::{Load, Rate, Series};
 use super::ha::{measure_all, seconds};
 use crate::run::{quiet, slipway, target_dir};
 
@@ -52,6 +52,8 @@ pub struct Args {
     /// Measure only one system. Default: both
     #[arg(long, value_parser = ["slipway", "kubeadm"])]
     only: Option<String>,
+    #[command(flatten)]
+    rate: Rate,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -116,10 +118,10 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
     wait_until_ready(lab)?;
     add("first power-on to all nodes Ready, s", power_on.elapsed().as_secs().to_string());
     if !args.only_upgrade && !args.lost_worker {
-        measure_running(system, lab, &mut add)?;
+        measure_running(system, lab, args.rate, &mut add)?;
     }
     if !args.no_upgrade && !args.lost_worker {
-        measure_upgrade(system, lab, &mut add)?;
+        measure_upgrade(system, lab, args.rate, &mut add)?;
     }
     if !args.only_upgrade {
         measure_lost_worker(lab, &mut add)?;
@@ -127,9 +129,14 @@ fn measure(system: &dyn System, lab: &Lab, args: &Args, figures: &mut Figures) -
     Ok(())
 }
 
-fn measure_upgrade(system: &dyn System, lab: &Lab, mut add: impl FnMut(&str, String)) -> Result<()> {
+fn measure_upgrade(
+    system: &dyn System,
+    lab: &Lab,
+    rate: Rate,
+    mut add: impl FnMut(&str, String),
+) -> Result<()> {
     wait_until_ready(lab)?;
-    let load = Load::start(&lab.endpoint()?, &Series::ALL)?;
+    let load = Load::start(&lab.endpoint()?, &Series::ALL, rate)?;
     system.upgrade(lab)?;
     wait_until_ready(lab)?;
     add("upgrade of all nodes, s", load.now().as_secs().to_string());
@@ -177,7 +184,12 @@ fn move_dns_to_workers(application: &Application) -> Result<()> {
     })
 }
 
-fn measure_running(system: &dyn System, lab: &Lab, mut add: impl FnMut(&str, String)) -> Result<()> {
+fn measure_running(
+    system: &dyn System,
+    lab: &Lab,
+    rate: Rate,
+    mut add: impl FnMut(&str, String),
+) -> Result<()> {
     sleep(IDLE);
     let status = lab.status()?;
     let directory = LabDir::at(Path::new(status["directory"].as_str().context("the lab has no directory")?));
@@ -195,7 +207,7 @@ fn measure_running(system: &dyn System, lab: &Lab, mut add: impl FnMut(&str, Str
     let events = EVENTS.iter().filter(|event| FAULTS.contains(&event.name));
     let mut outcomes = Vec::new();
     // In these events, machines boot again, and are up only when their member of etcd works.
-    let measured = measure_all(lab, events, false, (|_| Ok(()), None), &mut outcomes);
+    let measured = measure_all(lab, events, rate, false, (|_| Ok(()), None), &mut outcomes);
     for outcome in outcomes {
         let gaps: Vec<String> = outcome.clients.iter().map(|client| seconds(client.gap)).collect();
         add(&format!("outage: {}, s", outcome.event.title), outcome.error.unwrap_or(gaps.join(", ")));
