@@ -16,7 +16,7 @@ use crate::process::Process;
 use crate::wait::{self, TIMEOUT};
 
 const CONFIG_MAP: &str = "/api/v1/namespaces/default/configmaps/gaps";
-/// "Clients connect again within 3 s."
+/// "Clients connect again in about 3 s."
 const GAP_MAX: Duration = Duration::from_secs(3);
 /// Between the starts of two requests of a client.
 const INTERVAL: Duration = Duration::from_millis(100);
