@@ -10,6 +10,7 @@ use crate::profile::{Component, Source};
 /// More cores hardly help: links and large packages use one.
 const CORES_USED: u32 = 8;
 const MINUTE: Duration = Duration::from_secs(60);
+const MOMENT: Duration = Duration::from_millis(500);
 /// Shorter builds say little about the speed.
 const SAMPLE_MIN: Duration = Duration::from_secs(20);
 /// A component that was faster than this came from a compiler's cache, which others may lack.
@@ -18,6 +19,8 @@ const SLOWNESS_MIN: f64 = 0.4;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Estimate {
     components: usize,
+    /// Each takes a moment, even without `cpu-seconds`.
+    components_left: u32,
     cores: u32,
     /// The `cpu-seconds` of all components, and of the unfinished ones.
     total: Duration,
@@ -39,6 +42,7 @@ impl Estimate {
         let zero = Duration::ZERO;
         Self {
             components: components.len(),
+            components_left: u32::try_from(components.len()).unwrap_or(u32::MAX),
             cores,
             total,
             unfinished: total,
@@ -67,6 +71,7 @@ impl Estimate {
         let nominal = nominal(component);
         self.unfinished = self.unfinished.saturating_sub(nominal);
         self.finished += used;
+        self.components_left = self.components_left.saturating_sub(1);
         // Other recipes work in this process, outside of `used`.
         let is_compiled = matches!(component.source, Source::Go(_) | Source::Cargo(_) | Source::Kernel(_));
         if is_compiled && nominal >= SAMPLE_MIN && used >= nominal.mul_f64(SLOWNESS_MIN) {
@@ -92,7 +97,7 @@ impl Estimate {
         } else {
             self.cores_used().into()
         };
-        Some(work.div_f64(cores))
+        Some(work.div_f64(cores) + MOMENT * self.components_left)
     }
 
     /// The CPU time of this computer for one of the `cpu-seconds`.
