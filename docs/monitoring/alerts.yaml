@@ -27,6 +27,31 @@ groups:
           summary: "{{ $labels.service }} on {{ $labels.machine }} needs attention"
           description: "`slipway status --node {{ $labels.machine }}` shows the problem and the next step."
 
+      - alert: SlipwayMirrorDegraded
+        expr: (slipway_mirror_whole == 0) * on (instance) group_left (machine) slipway_build_info
+        # A rebuild takes a while.
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Only one disk of {{ $labels.machine }} has all data"
+          description: "`slipway status --node {{ $labels.machine }}` shows the progress of a rebuild, or the disk that is missing."
+
+      - alert: SlipwayMirrorDiskFailing
+        expr: (slipway_mirror_disk_failed == 1 or slipway_mirror_disk_read_errors > 0) * on (instance) group_left (machine) slipway_build_info
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.disk }} of {{ $labels.machine }} has failed, or has had unreadable sectors"
+          description: "Replace the disk. `slipway disks --node {{ $labels.machine }}` has its serial number."
+
+      - alert: SlipwayMirrorMismatch
+        expr: (slipway_mirror_mismatched_bytes > 0) * on (instance) group_left (machine) slipway_build_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A scrub has found differences between the disks of {{ $labels.machine }}"
+          description: "Free blocks may differ on healthy disks. Look for media errors with `slipway disks --node {{ $labels.machine }}`."
+
       - alert: SlipwayMemoryLow
         expr: (slipway_memory_available_bytes / slipway_memory_size_bytes < 0.05) * on (instance) group_left (machine) slipway_build_info
         for: 10m

@@ -105,11 +105,22 @@ fn reference_tools_accept_a_disk_image() {
     extract(&out.join("disk.raw"), &SLOT_A, 5_000_000, &out.join("slot"));
     assert!(fs::read(out.join("slot")).unwrap() == fs::read(bench.path("slot.img")).unwrap());
     bench.judge(&["qemu-img", "check", "/out/disk.qcow2"], &out);
-    bench.judge(&["qemu-img", "compare", "/out/disk.raw", "/out/disk.qcow2"], &out);
+    assert!(
+        fs::metadata(out.join("disk.raw")).unwrap().len() < disk::start(&disk::META),
+        "a reflash would overwrite data"
+    );
+    // The disks of VMs have all partitions, and the same system.
+    bench.judge(&["qemu-img", "convert", "/out/disk.qcow2", "/out/whole.raw"], &out);
+    let table = bench.judge(&["sfdisk", "--verify", "/out/whole.raw"], &out);
+    assert!(table.contains("No errors detected") && table.contains("Using 6 out of"), "{table}");
+    for (partition, length, name) in [(&ESP, ESP.bytes, "esp"), (&SLOT_A, 5_000_000, "slot")] {
+        extract(&out.join("whole.raw"), partition, length, &out.join("part"));
+        assert!(fs::read(out.join("part")).unwrap() == fs::read(out.join(name)).unwrap(), "{name}");
+    }
     for (medium, format) in [(Medium::Vmdk, "vmdk"), (Medium::Vhdx, "vhdx")] {
         medium.publish(&bench.files(), &bench.tools, &out).unwrap();
         bench.judge(
-            &["qemu-img", "compare", "-F", format, "/out/disk.raw", &format!("/out/disk.{format}")],
+            &["qemu-img", "compare", "-F", format, "/out/whole.raw", &format!("/out/disk.{format}")],
             &out,
         );
     }
@@ -117,13 +128,13 @@ fn reference_tools_accept_a_disk_image() {
         medium.publish(&bench.files(), &bench.tools, &out).unwrap();
     }
     let size = |name: &str| fs::metadata(out.join(name)).unwrap().len();
-    bench.judge(&["qemu-img", "compare", "-F", "vpc", "/out/disk.raw", "/out/disk.vhd"], &out);
+    bench.judge(&["qemu-img", "compare", "-F", "vpc", "/out/whole.raw", "/out/disk.vhd"], &out);
     assert_eq!(size("disk.vhd") % (1 << 20), 512, "whole MiB and the footer");
     let unpack = "tar -xOzf disk.tar.gz disk.raw | cp --sparse=always /dev/stdin gce.raw";
     assert!(
         std::process::Command::new("sh").args(["-c", unpack]).current_dir(&out).status().unwrap().success()
     );
-    bench.judge(&["qemu-img", "compare", "/out/disk.raw", "/out/gce.raw"], &out);
+    bench.judge(&["qemu-img", "compare", "/out/whole.raw", "/out/gce.raw"], &out);
     assert_eq!(size("gce.raw") % (1 << 30), 0);
 }
 

@@ -1,7 +1,7 @@
 //! The partition table of a machine that boots from its own disk.
 //!
-//! Disk images have this table, and so has a disk after an installation. Updates never change it, so the sizes leave
-//! room for years.
+//! Images for VMs have this table, and so has a disk after an installation. Updates never change it, so the sizes leave
+//! room for years. Images for real disks end after the first slot, so that writing one keeps a machine's data.
 
 use std::io::{Read, Seek, SeekFrom, Write};
 
@@ -51,7 +51,7 @@ pub const ESP: Partition = Partition { name: "slipway-esp", kind: ESP_TYPE, byte
 /// Root file systems. An update writes the one that is not in use.
 pub const SLOT_A: Partition = Partition { name: "slipway-a", kind: SLOT_TYPE, bytes: 1024 * MIB };
 pub const SLOT_B: Partition = Partition { name: "slipway-b", kind: SLOT_TYPE, bytes: 1024 * MIB };
-/// The kernel's superblocks and bitmaps for a mirror.
+/// A copy of the disk's record. Mirrors of 0.3.0 have their superblocks in the first half.
 pub const META: Partition = Partition { name: "slipway-meta", kind: LINUX_DATA, bytes: 16 * MIB };
 /// Configs, keys and identities.
 pub const STATE: Partition = Partition { name: "slipway-state", kind: LINUX_DATA, bytes: 64 * MIB };
@@ -61,7 +61,7 @@ pub const DATA: Partition = Partition { name: "slipway-data", kind: LINUX_DATA, 
 /// In the order of their numbers and places.
 pub const PARTITIONS: [Partition; 6] = [ESP, SLOT_A, SLOT_B, META, STATE, DATA];
 
-/// The size of a disk image, and the smallest disk that a machine can boot from.
+/// The size of a VM's image, and the smallest disk that a machine can boot from.
 pub const DISK_BYTES: u64 = {
     let mut sum = 2 * ALIGNMENT;
     let mut index = 0;
@@ -71,6 +71,9 @@ pub const DISK_BYTES: u64 = {
     }
     sum
 };
+
+/// The size of an image for real disks. Its last MiB has the backup of its table: firmware would write a missing one.
+pub const SHORT_IMAGE_BYTES: u64 = 2 * ALIGNMENT + ESP.bytes + SLOT_A.bytes;
 
 /// Place of the marker: behind the partition table, before the first partition.
 pub const MARKER_AT: u64 = 512 << 10;
@@ -115,7 +118,25 @@ pub fn write_table<D: Read + Write + Seek>(
     sector_size: u64,
     guids: &Guids,
 ) -> Result<(), gptman::Error> {
-    let mut table = table(disk, sector_size, guids)?;
+    let table = table(disk, sector_size, guids)?;
+    write_image(disk, table, guids)
+}
+
+/// The same for an image of [`SHORT_IMAGE_BYTES`].
+///
+/// # Errors
+/// If the disk is smaller, or writing fails.
+pub fn write_short_table<D: Read + Write + Seek>(
+    disk: &mut D,
+    sector_size: u64,
+    guids: &Guids,
+) -> Result<(), gptman::Error> {
+    let table = table_of(disk, sector_size, guids, &[ESP, SLOT_A])?;
+    write_image(disk, table, guids)
+}
+
+fn write_image<D: Write + Seek>(disk: &mut D, mut table: GPT, guids: &Guids) -> Result<(), gptman::Error> {
+    let sector_size = table.sector_size;
     write_protective_mbr(disk, sector_size)?;
     table.write_into(disk)?;
     disk.seek(SeekFrom::Start(MARKER_AT))?;
@@ -128,11 +149,20 @@ pub fn write_table<D: Read + Write + Seek>(
 /// # Errors
 /// If the disk is smaller than [`DISK_BYTES`].
 pub fn table<D: Read + Seek>(disk: &mut D, sector_size: u64, guids: &Guids) -> Result<GPT, gptman::Error> {
+    table_of(disk, sector_size, guids, &PARTITIONS)
+}
+
+fn table_of<D: Read + Seek>(
+    disk: &mut D,
+    sector_size: u64,
+    guids: &Guids,
+    partitions: &[Partition],
+) -> Result<GPT, gptman::Error> {
     let mut table = GPT::new_from(disk, sector_size, guids.disk)?;
     table.align = ALIGNMENT / sector_size;
     table.header.first_usable_lba = table.align;
     let end = (table.header.last_usable_lba + 1) / table.align * table.align;
-    for ((partition, guid), number) in PARTITIONS.iter().zip(guids.partitions).zip(1..) {
+    for ((partition, guid), number) in partitions.iter().zip(guids.partitions).zip(1..) {
         let start = start(partition) / sector_size;
         let next = start + partition.bytes / sector_size;
         if next > end {

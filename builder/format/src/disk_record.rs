@@ -9,6 +9,8 @@ use sha2::{Digest as _, Sha256};
 
 pub const PLACES: [u64; 2] = [640 << 10, 768 << 10];
 pub const COPY_BYTES: usize = 128 << 10;
+/// The record of a disk with the second layout is in this field, so that 0.3.0 refuses the disk.
+pub const SECOND_LAYOUT: &str = "layout-2";
 const MAGIC: &[u8; 16] = b"slipway record 1";
 
 /// # Errors
@@ -28,8 +30,16 @@ pub fn encode(document: &[u8]) -> io::Result<Vec<u8>> {
 /// # Errors
 /// If a copy is unreadable, and the other one is not whole.
 pub fn read(disk: &mut (impl Read + Seek)) -> io::Result<Option<(u64, Vec<u8>)>> {
+    read_at(disk, PLACES)
+}
+
+/// The same for two copies at other places.
+///
+/// # Errors
+/// As for [`read`].
+pub fn read_at(disk: &mut (impl Read + Seek), places: [u64; 2]) -> io::Result<Option<(u64, Vec<u8>)>> {
     let mut outcome = Ok(None);
-    for place in PLACES {
+    for place in places {
         let mut copy = vec![0; COPY_BYTES];
         if let Err(error) = disk.seek(SeekFrom::Start(place)).and_then(|_| disk.read_exact(&mut copy)) {
             outcome = Err(error);

@@ -10,6 +10,10 @@ pub const HEAD: u64 = 4096;
 pub const IGNORES_SETTINGS: &str = "SLIPWAY_IGNORES=settings";
 /// In `.osrel`, before the newest schema of machine configs that the system reads. Systems without it read 2 at most.
 pub const READS_SCHEMA: &str = "SLIPWAY_SCHEMA=";
+/// In `.osrel` of systems that open disks with LUKS2 and md RAID.
+pub const READS_SECOND_LAYOUT: &str = "SLIPWAY_DISK_LAYOUT=2";
+/// In `.osrel` after 0.3.0, before the date of the system's packages in seconds since 1970.
+pub const BUILT: &str = "SLIPWAY_BUILT=";
 /// Sections begin at multiples of this.
 const ALIGNMENT: usize = 512;
 /// Offset of the PE header.

@@ -30,13 +30,19 @@ pub fn verify(build: &Arc<BuildContext>, file: &Path, role: &str, trusted: Vec<T
     let arch = build.profiles.arch;
     let (unpacked, role) = (Unpacked::of(&tools, arch, file, &published)?, &arch.qualify(role));
     order.media = vec![unpacked.medium];
-    let rebuilt = order.out.join(role).join(match unpacked.medium {
+    let mut rebuilt = order.out.join(role).join(match unpacked.medium {
         Medium::Iso => format!("{role}.iso"),
         Medium::Uki => KERNEL.to_owned(),
         _ => disk::RAW.to_owned(),
     });
     let comparing = || format!("comparing {} with a new build", file.display());
     make(build, &order, &|_| ()).with_context(comparing)?;
+    // The disk of a VM is longer than the raw image.
+    if unpacked.file != file {
+        let command = ["qemu-img", "convert", "-O", "raw", "/in/file", "/out/rebuilt"];
+        tools.run(&command, &[(&rebuilt.with_file_name(disk::QCOW2), "/in/file")], &published)?;
+        rebuilt = published.join("rebuilt");
+    }
     if let Some(offset) = first_difference(&unpacked.file, &rebuilt).with_context(comparing)? {
         let place = match unpacked.medium {
             Medium::Iso => file_at(&tools, &rebuilt, offset)?,

@@ -11,23 +11,26 @@ use crypto_box::aead::OsRng;
 use crypto_box::aead::rand_core::RngCore as _;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::enrolment::{KeyPair, PublicKey};
 
 pub const CIPHER: &str = "aes-xts-plain64";
 /// Longest line between a locked machine and a client.
 pub const LINE_MAX: u64 = 16 << 10;
+/// The type of the LUKS2 token with a [`Wrapped`].
+const TOKEN: &str = "slipway-recovery";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it is damaged, or sealed for another key")]
 pub struct BadBox;
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskSecret(pub [u8; 32]);
 
 /// A sealed box with a secret and the name of its machine or pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wrapped(String);
+pub struct Wrapped(pub String);
 
 /// A line of JSON that a machine without STATE sends on the port of the node API. The answer is a [`Wrapped`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +76,29 @@ impl DiskSecret {
 }
 
 impl Wrapped {
+    /// For `cryptsetup token import`.
+    #[must_use]
+    pub fn luks_token(&self) -> String {
+        json!({ "type": TOKEN, "keyslots": [], "secret": self }).to_string()
+    }
+
+    /// Reads the token from either copy of a LUKS2 header with 16 KiB of metadata.
+    #[must_use]
+    pub fn in_luks_header(header: &[u8]) -> Option<Self> {
+        header.chunks(16 << 10).zip([b"LUKS\xba\xbe", b"SKUL\xba\xbe"]).find_map(|(copy, magic)| {
+            let text =
+                copy.get(4096..).filter(|_| copy.starts_with(magic))?.split(|byte| *byte == 0).next()?;
+            let metadata: Value = serde_json::from_slice(text).ok()?;
+            let token = metadata["tokens"].as_object()?.values().find(|token| token["type"] == TOKEN)?;
+            Some(Self(token["secret"].as_str()?.to_owned()))
+        })
+    }
+
+    /// Tries the current recovery key and earlier ones.
+    pub fn open_with_any(&self, keys: &[KeyPair]) -> Result<(DiskSecret, String), BadBox> {
+        keys.iter().find_map(|key| self.open(key).ok()).ok_or(BadBox)
+    }
+
     /// Returns the secret and its owner.
     pub fn open(&self, key: &KeyPair) -> Result<(DiskSecret, String), BadBox> {
         let bytes = open(key, &self.0)?;

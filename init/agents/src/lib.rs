@@ -6,7 +6,6 @@ pub mod cluster;
 pub mod config;
 pub mod debug;
 pub mod devices;
-pub mod disks;
 pub(crate) mod efi;
 pub mod enrol;
 pub mod etcd;
@@ -34,8 +33,6 @@ pub mod probed;
 pub mod pstore;
 pub(crate) mod restart;
 pub mod service_config;
-pub(crate) mod socket;
-pub mod storage;
 pub mod update;
 
 #[cfg(test)]
@@ -46,22 +43,36 @@ use std::process::ExitCode;
 use machine_config::volumes::VolumeName;
 use node_common::process::{self, Outcome};
 
+pub(crate) static HOST: disk::Host = disk::Host {
+    new_config: config::new_config,
+    owner: config::owner,
+    has_config_disk: config::is_on_a_disk,
+    catch_up: |source, stale| update::replica::catch_up(source, stale).map_err(|error| error.to_string()),
+    has_passed_trial: update::replica::has_passed_trial,
+    is_up: || health::services().is_ok_and(|services| health::waiting(&services).is_empty()),
+};
+
 fn find(name: &str) -> Option<fn() -> Outcome> {
     match name {
         "clock" => Some(|| Ok(clock::run()?)),
         "cluster" => Some(|| Ok(cluster::run()?)),
         "config" => Some(|| Ok(config::run()?)),
         "devices" => Some(|| Ok(devices::run()?)),
-        "disks" => Some(|| Ok(disks::run()?)),
+        "disks" => Some(|| Ok(disk::agent::run(&HOST)?)),
+        "early-network" => Some(|| {
+            disk::unlock::network::run(|config, nic| {
+                network::run_early(config, nic).map_err(|error| error.to_string())
+            })
+        }),
         "enrol" => Some(|| Ok(enrol::run()?)),
         "etcd" => Some(|| Ok(etcd::run()?)),
-        "etcd-volume" => Some(|| storage::own_disk::run(&[VolumeName::Etcd])),
+        "etcd-volume" => Some(|| disk::own_disk::run(&[VolumeName::Etcd])),
         "firewall" => Some(|| firewall::run()),
         "host-name" => Some(|| Ok(host_name::run()?)),
         "initiator" => Some(initiator::run),
         "inspect" => Some(|| Ok(inspect::run()?)),
         "install" => Some(|| Ok(install::run()?)),
-        "storage" => Some(|| Ok(storage::run()?)),
+        "storage" => Some(|| Ok(disk::run(&HOST)?)),
         "kernel-settings" => Some(|| Ok(kernel_settings::run()?)),
         "kexec" => Some(|| Ok(update::kexec::run()?)),
         "qemu-guest" => Some(|| Ok(guest::qemu()?)),
@@ -69,12 +80,13 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
         "logind" => Some(|| Ok(logind::run()?)),
         "member" => Some(|| Ok(member::run()?)),
         "network" => Some(|| Ok(network::run()?)),
-        "node-volumes" => Some(|| storage::own_disk::run(&[VolumeName::Containerd, VolumeName::Local])),
+        "node-volumes" => Some(|| disk::own_disk::run(&[VolumeName::Containerd, VolumeName::Local])),
         "pstore" => Some(|| {
             pstore::run();
             Ok(())
         }),
         "pki" => Some(|| Ok(pki::run()?)),
+        "unlock" => Some(disk::unlock::run),
         "update" => Some(|| Ok(update::run()?)),
         _ => None,
     }

@@ -101,6 +101,14 @@ wire! {
         pub serial: Option<String>,
     }
 
+    #[serde(deny_unknown_fields)]
+    pub struct AdoptRequest {
+        pub disk: WipeRequest,
+        /// The secret of an encrypted volume
+        #[serde(default)]
+        pub secret: Option<[u8; 32]>,
+    }
+
     #[derive(Copy, Default, Eq)]
     #[serde(deny_unknown_fields, default)]
     pub struct ResetRequest {

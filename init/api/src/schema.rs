@@ -71,7 +71,10 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         let (kind, required) = match route.verb {
             Verb::Configure | Verb::TryConfig => ("text/plain", true),
             Verb::Probe | Verb::Read | Verb::Capture | Verb::Debug => ("application/json", true),
-            verb => ("application/json", matches!(verb, Verb::Signal | Verb::EtcdRestore | Verb::WipeDisk)),
+            verb => (
+                "application/json",
+                matches!(verb, Verb::Signal | Verb::EtcdRestore | Verb::WipeDisk | Verb::AdoptDisk),
+            ),
         };
         operation["requestBody"] = json!({ "required": required, "content": { kind: { "schema": body } } });
     }
@@ -100,6 +103,7 @@ fn content(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         Verb::Processes => schemas.subschema_for::<reply::Processes>(),
         Verb::Mounts => schemas.subschema_for::<reply::Mounts>(),
         Verb::Disks | Verb::WipeDisk => schemas.subschema_for::<reply::Disks>(),
+        Verb::AdoptDisk => schemas.subschema_for::<reply::Adoption>(),
         Verb::Network => schemas.subschema_for::<reply::Network>(),
         Verb::Boot => schemas.subschema_for::<reply::Boot>(),
         Verb::Config => schemas.subschema_for::<reply::Config>(),
@@ -148,6 +152,7 @@ fn body(verb: Verb, schemas: &mut SchemaGenerator) -> Option<Value> {
         Verb::Reboot | Verb::Shutdown => schemas.subschema_for::<request::EndRequest>(),
         Verb::ResetMachine => schemas.subschema_for::<request::ResetRequest>(),
         Verb::WipeDisk => schemas.subschema_for::<request::WipeRequest>(),
+        Verb::AdoptDisk => schemas.subschema_for::<request::AdoptRequest>(),
         // A signed config.
         Verb::Configure | Verb::TryConfig => schemas.subschema_for::<String>(),
         Verb::EtcdRemove => schemas.subschema_for::<request::EtcdRemoveRequest>(),

@@ -71,7 +71,7 @@ macro_rules! table {
                     Self::EtcdDefrag | Self::EtcdRecover | Self::EtcdRemove | Self::EtcdSnapshot | Self::EtcdUpload => ETCD_ANSWER_WITHIN,
                     Self::Reboot | Self::UpgradeBoot => KEXEC_WITHIN.saturating_add(ANSWER_WITHIN),
                     Self::Probe | Self::ShutdownState => PROBE_ANSWER_WITHIN,
-                    Self::WipeDisk => WIPE_ANSWER_WITHIN,
+                    Self::WipeDisk | Self::AdoptDisk => WIPE_ANSWER_WITHIN,
                     Self::UpgradeOffer | Self::UpgradeWrite | Self::UpgradePrevious | Self::UpgradeRollback => UPGRADE_ANSWER_WITHIN,
                     _ => ANSWER_WITHIN,
                 }
@@ -101,6 +101,7 @@ table! {
     Mounts: Get "/v1/mounts", Reader, Document, "List mounts with their free space";
     Disks: Get "/v1/disks", Reader, Document, "List disks and partitions";
     WipeDisk: Post "/v1/disks/wipe", Admin, Document, "Clear a disk that the system does not use";
+    AdoptDisk: Post "/v1/disks/adopt", Admin, Document, "Take over a volume of an earlier installation, with its data";
     Network: Get "/v1/network", Reader, Document, "Show links, addresses, routes, resolvers and the DHCP lease";
     Boot: Get "/v1/boot", Reader, Document, "Show boot times";
     Config: Get "/v1/config", Reader, Document, "Show the machine config without secrets";

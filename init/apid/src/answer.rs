@@ -160,6 +160,11 @@ impl Api {
                     .and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
                 Some(serial.map(|serial| format!("serial {serial}")).unwrap_or_default())
             }
+            // Without the volume's secret.
+            (Verb::AdoptDisk, Input::Whole(body)) => {
+                let request = serde_json::from_slice::<node_api::request::AdoptRequest>(body).ok();
+                Some(request.and_then(|it| serde_json::to_string(&it.disk).ok()).unwrap_or_default())
+            }
             (Verb::UpgradeBoot, _) => {
                 let status =
                     timeout(verb.answer_within(), self.update.ask::<Upgrade>(&UpgradeRequest::Status)).await;

@@ -7,11 +7,11 @@ use hyper::body::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use node_api::inspect::{AgentRequest, Contents, Probes};
 use node_api::reply::{
-    Accepted, Alarm, AuditLog, Boot, Certificates, Config, Disks, ErrorCode, Etcd, Explanation, Lease,
-    Mounts, Network, Processes, Service, Services, ShutdownState, Status, Upgrade, Version,
+    Accepted, Adoption, Alarm, AuditLog, Boot, Certificates, Config, Disks, ErrorCode, Etcd, Explanation,
+    Lease, Mounts, Network, Processes, Service, Services, ShutdownState, Status, Upgrade, Version,
 };
 use node_api::request::{
-    EndRequest, EtcdRemoveRequest, EtcdRestoreRequest, ResetRequest, SignalRequest, WipeRequest,
+    AdoptRequest, EndRequest, EtcdRemoveRequest, EtcdRestoreRequest, ResetRequest, SignalRequest, WipeRequest,
 };
 use node_api::verb::Verb;
 
@@ -22,14 +22,14 @@ use super::config;
 use super::error::ApiError;
 use super::host::certificates::ExpiringCert;
 use super::host::disk_health;
-use super::host::disks::describe;
+use super::host::disks::{describe, identity};
 use super::host::netlink;
 use super::host::observe::Host;
 use super::logs::Counters;
 use super::metrics::{self, Snapshot};
 use super::view;
 use node_common::control::message::{Answer, Order, Request, ServiceView, ShutdownKind, SupervisorStats};
-use node_common::disk_requests::{DiskContent, DisksRequest, Identity};
+use node_common::disk_requests::{DiskContent, DisksRequest};
 use node_common::etcd::EtcdRequest;
 use node_common::image::Image;
 use node_common::monotonic::Monotonic;
@@ -77,6 +77,7 @@ impl Api {
             }
             Verb::Mounts => document(&Mounts { mounts: self.read_host(|host| host.mounts()).await? }),
             Verb::Disks => document(&self.disks().await?),
+            Verb::AdoptDisk => self.adopt_disk(from_body(body)?, client).await,
             Verb::WipeDisk => self.wipe_disk(from_body(body)?, client).await,
             Verb::Network => document(&self.network().await?),
             Verb::Boot => document(&self.boot().await?),
@@ -270,17 +271,20 @@ impl Api {
             describe(disk, &contents);
             disk.health = health.remove(&disk.name);
         }
-        Ok(Disks { disks })
+        Ok(Disks { disks, layers: self.read_host(|host| host.disk_layers()).await? })
     }
 
     /// Replies with the disks afterwards.
     async fn wipe_disk(&self, disk: WipeRequest, client: &Client) -> Result<Bytes, ApiError> {
         tracing::info!(client = client.name, ?disk, "request: clear a disk");
-        let WipeRequest { name, size_bytes, model, serial } = disk;
-        let (model, serial) = (model.unwrap_or_default(), serial.unwrap_or_default());
-        let request = DisksRequest::Wipe(Identity { name, bytes: size_bytes, serial, model });
-        self.disks.ask::<()>(&request).await?;
+        self.disks.ask::<()>(&DisksRequest::Wipe(identity(disk))).await?;
         document(&self.disks().await?)
+    }
+
+    async fn adopt_disk(&self, request: AdoptRequest, client: &Client) -> Result<Bytes, ApiError> {
+        let AdoptRequest { disk, secret } = request;
+        tracing::info!(client = client.name, ?disk, "request: adopt a volume");
+        document(&self.disks.ask::<Adoption>(&DisksRequest::Adopt { disk: identity(disk), secret }).await?)
     }
 
     async fn reset_machine(&self, request: ResetRequest, client: &Client) -> Result<Bytes, ApiError> {
@@ -432,6 +436,7 @@ impl Api {
             memory: self.read_host(|host| host.memory()).await?,
             cpu: self.read_host(|host| host.cpu()).await?,
             disks: self.read_host(|host| host.disk_health()).await?,
+            mirror: self.read_host(|host| host.disk_layers()).await?.mirror,
             logs: self.log_counters().await,
             certificates: self.certificates().await?,
             clock_is_synchronised: node_sys::clock::is_synchronised(),

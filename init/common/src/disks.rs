@@ -1,11 +1,30 @@
 //! Block devices in sysfs. A partition is a directory in that of its disk.
 
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use crate::mounts;
+
+/// Has a file with the name of each partition that was added while its disk was in use: the kernel knows none.
+pub const PARTITION_NAMES: &str = "/run/slipway/partition-names";
+
+/// A disk that can flush its writes.
+pub trait Disk: Read + Write + Seek {
+    fn sync(&mut self) -> io::Result<()>;
+}
+
+impl Disk for File {
+    fn sync(&mut self) -> io::Result<()> {
+        self.sync_all()
+    }
+}
+
+pub fn write_at(disk: &mut (impl Write + Seek), at: u64, bytes: &[u8]) -> io::Result<()> {
+    disk.seek(SeekFrom::Start(at))?;
+    disk.write_all(bytes)
+}
 
 /// Finds the device of the file system at `target`, below dm-verity. `None` for a file system in memory.
 pub fn below(target: &Path) -> io::Result<Option<PathBuf>> {
@@ -35,7 +54,7 @@ pub fn is_local(device: &Path) -> bool {
         name.starts_with("nvme") && controllers.any(|it| fs::canonicalize(it.path()).is_ok_and(is_fabric));
     !is_iscsi
         && !is_remote_nvme
-        && !["dm-", "loop", "nbd", "rbd", "drbd"].iter().any(|kind| name.starts_with(kind))
+        && !["dm-", "md", "loop", "nbd", "rbd", "drbd"].iter().any(|kind| name.starts_with(kind))
 }
 
 /// The disk of a partition, or `None` if `device` is a disk itself.
@@ -57,17 +76,17 @@ pub fn partition(disk: &Path, name: &str) -> io::Result<Option<PathBuf>> {
 
 /// The bytes of each partition that the kernel has found on a disk.
 pub fn ranges(disk: &Path) -> io::Result<Vec<Range<u64>>> {
-    let mut ranges = Vec::new();
-    for path in partitions(disk)? {
-        let read = |name: &str| {
-            let text = fs::read_to_string(path.join(name))?;
-            // Also on disks with larger sectors.
-            text.trim().parse::<u64>().map(|sectors| sectors.saturating_mul(512)).map_err(io::Error::other)
-        };
-        let start = read("start")?;
-        ranges.push(start..start.saturating_add(read("size")?));
-    }
-    Ok(ranges)
+    partitions(disk)?.iter().map(|partition| range(partition)).collect()
+}
+
+pub fn range(partition: &Path) -> io::Result<Range<u64>> {
+    let read = |name: &str| {
+        let text = fs::read_to_string(partition.join(name))?;
+        // Also on disks with larger sectors.
+        text.trim().parse::<u64>().map(|sectors| sectors.saturating_mul(512)).map_err(io::Error::other)
+    };
+    let start = read("start")?;
+    Ok(start..start.saturating_add(read("size")?))
 }
 
 /// The partitions of a disk.
@@ -79,7 +98,8 @@ pub fn partitions(disk: &Path) -> io::Result<Vec<PathBuf>> {
 #[must_use]
 pub fn partition_name(device: &Path) -> Option<String> {
     let uevent = fs::read_to_string(device.join("uevent")).ok()?;
-    uevent.lines().find_map(|line| line.strip_prefix("PARTNAME=")).map(str::to_owned)
+    let added = || fs::read_to_string(Path::new(PARTITION_NAMES).join(device.file_name()?)).ok();
+    uevent.lines().find_map(|line| line.strip_prefix("PARTNAME=")).map(str::to_owned).or_else(added)
 }
 
 /// Whether a partition begins with the boot sector of a FAT file system.

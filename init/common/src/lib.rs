@@ -16,5 +16,6 @@ pub mod mounts;
 pub mod notify;
 pub mod paths;
 pub mod process;
+pub mod socket;
 pub mod text;
 pub mod upgrade;

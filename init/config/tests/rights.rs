@@ -66,7 +66,12 @@ fn services_that_run_as_root_are_listed_with_a_reason() {
 #[test]
 fn every_service_has_its_own_user() {
     let mut users: BTreeMap<u32, String> = BTreeMap::new();
-    for unit in table().units {
+    // It is the network agent before STATE is mounted, and ends before that service starts.
+    assert!(
+        specs().into_iter().any(|(name, spec)| name == "network"
+            && spec.milestones.iter().any(|it| it.as_str() == "early-network"))
+    );
+    for unit in table().units.into_iter().filter(|unit| unit.name.as_str() != "early-network") {
         if let Some(user) = unit.user {
             let other = users.insert(user, unit.name.to_string());
             assert_eq!(other, None, "{} has the same user", unit.name);
@@ -87,7 +92,7 @@ fn only_services_that_run_containers_run_without_a_sandbox() {
     let calls = |calls| move |unit: &Unit| unit.sandbox.system_calls.contains(&calls);
     assert_eq!(names(units, calls(SystemCalls::Clock)), ["clock"]);
     assert_eq!(names(units, calls(SystemCalls::HostName)), ["host-name"]);
-    assert_eq!(names(units, calls(SystemCalls::Modules)), ["devices", "kernel-settings"]);
+    assert_eq!(names(units, calls(SystemCalls::Modules)), ["devices", "kernel-settings", "storage"]);
     assert_eq!(
         names(units, calls(SystemCalls::Mounts)),
         ["etcd-volume", "install", "node-volumes", "storage", "zfs-import"]

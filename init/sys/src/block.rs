@@ -8,6 +8,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 const BLKPG: u64 = 0x1269;
+const BLKPG_ADD_PARTITION: libc::c_int = 1;
+const BLKPG_DEL_PARTITION: libc::c_int = 2;
 const BLKPG_RESIZE_PARTITION: libc::c_int = 3;
 const BLKRRPART: u64 = 0x125f;
 const BLKSSZGET: u64 = 0x1268;
@@ -44,6 +46,26 @@ pub fn reread_partitions(disk: &File) -> io::Result<()> {
 
 /// Tells the kernel the new length of a partition, which may be in use. `start` and `length` are in bytes.
 pub fn resize_partition(disk: &File, number: i32, start: u64, length: u64) -> io::Result<()> {
+    change_partition(disk, BLKPG_RESIZE_PARTITION, number, start, length)
+}
+
+/// The new partition has no name in sysfs.
+pub fn add_partition(disk: &File, number: i32, start: u64, length: u64) -> io::Result<()> {
+    change_partition(disk, BLKPG_ADD_PARTITION, number, start, length)
+}
+
+/// Makes the kernel forget a partition; EBUSY while it is open.
+pub fn delete_partition(disk: &File, number: i32) -> io::Result<()> {
+    change_partition(disk, BLKPG_DEL_PARTITION, number, 0, 0)
+}
+
+fn change_partition(
+    disk: &File,
+    operation: libc::c_int,
+    number: i32,
+    start: u64,
+    length: u64,
+) -> io::Result<()> {
     /// `struct blkpg_partition`
     #[repr(C)]
     struct Partition {
@@ -63,8 +85,7 @@ pub fn resize_partition(disk: &File, number: i32, start: u64, length: u64) -> io
     let bytes = |value: u64| i64::try_from(value).map_err(io::Error::other);
     let mut partition = Partition { start: bytes(start)?, length: bytes(length)?, number, names: [0; 128] };
     let data_length = libc::c_int::try_from(size_of::<Partition>()).map_err(io::Error::other)?;
-    let mut argument =
-        Argument { operation: BLKPG_RESIZE_PARTITION, flags: 0, data_length, data: &raw mut partition };
+    let mut argument = Argument { operation, flags: 0, data_length, data: &raw mut partition };
     // SAFETY: the kernel reads both structures, which live until the call returns.
     checked(unsafe { libc::ioctl(disk.as_raw_fd(), BLKPG as _, &raw mut argument) })
 }

@@ -10,9 +10,12 @@ use nix::unistd::geteuid;
 use crate::run::{cargo, command, loud, target_dir};
 
 /// Programs that have another name than their package.
-const PACKAGES: [(&str, &str); 11] = [
+const PACKAGES: [(&str, &str); 14] = [
+    ("blkid", "util-linux"),
+    ("dd", "coreutils"),
     ("debugfs", "e2fsprogs"),
     ("e2fsck", "e2fsprogs"),
+    ("fallocate", "util-linux"),
     (HELM, "kubernetes-helm"),
     ("mkfs.btrfs", "btrfs-progs"),
     ("mkfs.vfat", "dosfstools"),

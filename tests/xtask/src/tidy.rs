@@ -8,10 +8,10 @@ use anyhow::{Context, Result, bail};
 use walkdir::WalkDir;
 
 /// The clients of clouds are tested against the lab's mocks. No image gets the lab's code.
-const FOR_TESTS: (&str, &str) = ("agents", "lab");
+const FOR_TESTS: [(&str, &str); 3] = [("agents", "lab"), ("agents", "power-cuts"), ("disk", "power-cuts")];
 
 /// Allowed dependencies between packages of the workspace.
-const DEPENDENCIES: [(&str, &[&str]); 26] = [
+const DEPENDENCIES: [(&str, &[&str]); 28] = [
     (
         "slipway",
         &[
@@ -58,6 +58,7 @@ const DEPENDENCIES: [(&str, &[&str]); 26] = [
     (
         "agents",
         &[
+            "disk",
             "image-format",
             "logd",
             "machine-config",
@@ -69,6 +70,8 @@ const DEPENDENCIES: [(&str, &[&str]); 26] = [
             "trust",
         ],
     ),
+    ("disk", &["image-format", "machine-config", "modules", "node-api", "node-common", "node-sys", "trust"]),
+    ("power-cuts", &["image-format", "node-common"]),
     ("apid", &["logd", "machine-config", "node-api", "node-common", "node-sys", "node-tls", "trust"]),
     ("logd", &["machine-config", "node-common", "node-sys", "node-tls"]),
     ("node-common", &["machine-config", "node-sys"]),
@@ -81,7 +84,21 @@ const DEPENDENCIES: [(&str, &[&str]); 26] = [
     ("pause", &["node-sys"]),
     ("lab", &[]),
     ("e2e", &["image-format", "lab", "machine-config"]),
-    ("fuzz", &["agents", "apid", "logd", "machine-config", "node-api", "node-common", "serve", "supervisor"]),
+    (
+        "fuzz",
+        &[
+            "agents",
+            "apid",
+            "disk",
+            "logd",
+            "machine-config",
+            "node-api",
+            "node-common",
+            "serve",
+            "supervisor",
+            "trust",
+        ],
+    ),
     ("xtask", &["e2e", "image-format", "lab", "machine-config", "trust"]),
 ];
 
@@ -185,7 +202,7 @@ fn manifest(path: &str, text: &str) -> Result<(String, Vec<String>)> {
             // A package may be its own dev-dependency, to enable a feature in tests.
             let ours = packages.contains_key(dependency.as_str()) && *dependency != name;
             let is_for_tests =
-                section == "dev-dependencies" && (name.as_str(), dependency.as_str()) == FOR_TESTS;
+                section == "dev-dependencies" && FOR_TESTS.contains(&(name.as_str(), dependency.as_str()));
             if ours && !is_for_tests && !allowed.contains(&dependency.as_str()) {
                 errors.push(format!("{path}: {name} must not depend on {dependency}"));
             }

@@ -30,6 +30,8 @@ enum Secret {
     Bootstrap,
     /// All CAs, with every certificate. Run it again to drop the old ones, after other clients have the new ones
     Ca,
+    /// The key that opens encrypted disks. Old keys stay in the secrets, for disks that are not attached
+    DiskRecovery,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
@@ -39,6 +41,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         Secret::ServiceAccount => changes::Secret::ServiceAccount { is_stolen: args.now },
         Secret::Bootstrap => changes::Secret::Bootstrap,
         Secret::Ca => changes::Secret::Ca,
+        Secret::DiskRecovery => changes::Secret::DiskRecovery,
     };
     change(&args.cluster, changes::Signer::OwnKey, context, async |cluster| match args.dry_run {
         true => preview::print(&cluster.preview().await?, context),

@@ -1,11 +1,12 @@
-//! `slipway disk wipe`: clears a disk that the system does not use.
+//! `slipway disk`: clears or adopts a disk that the system does not use.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fleet::node::{ApiRequest, Connection};
+use fleet::node::{ApiRequest, Connection, locked};
 use node_api::Verb;
-use node_api::reply::{Disk, Disks};
-use node_api::request::WipeRequest;
+use node_api::reply::{Adoption, Disk, Disks};
+use node_api::request::{AdoptRequest, WipeRequest};
 use serde_json::json;
+use trust::disk_secret::Wrapped;
 
 use super::confirm::confirm;
 use super::show::bytes;
@@ -22,13 +23,15 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum DiskVerb {
     /// Clear a disk that the system does not use: no partition table, file system or RAID is found on it afterwards.
-    Wipe(WipeArgs),
+    Wipe(DiskArgs),
+    /// Give a reinstalled or reset machine one of its earlier volumes back, with the data.
+    Adopt(DiskArgs),
     /// Write the keys with which cryptsetup opens a machine's disk on this computer.
     Keys(disk_keys::Args),
 }
 
 #[derive(Debug, clap::Args)]
-struct WipeArgs {
+struct DiskArgs {
     #[command(flatten)]
     target: OneArgs,
     /// Name or serial number of the disk, as in `slipway disks`
@@ -39,8 +42,9 @@ struct WipeArgs {
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    let args = match &args.verb {
-        DiskVerb::Wipe(args) => args,
+    let (args, adopts) = match &args.verb {
+        DiskVerb::Wipe(args) => (args, false),
+        DiskVerb::Adopt(args) => (args, true),
         DiskVerb::Keys(args) => return disk_keys::run(args, context),
     };
     let selected = args.target.target();
@@ -48,25 +52,56 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let machine = target.machines.first().context("no machine is selected")?;
     let name = &machine.name;
     let runtime = runtime()?;
-    let ask = async |request: &ApiRequest| {
-        let mut connection = Connection::open(&target, machine, selected.connect_timeout()).await?;
-        connection.document::<Disks>(request).await
-    };
+    let open = async || Connection::open(&target, machine, selected.connect_timeout()).await;
+    let ask = async |request: &ApiRequest| open().await?.document::<Disks>(request).await;
     let found = runtime.block_on(ask(&ApiRequest::new(Verb::Disks)));
     let found = found.with_context(|| format!("listing the disks of {name}"))?;
     let disk = find(&found.disks, &args.disk).with_context(|| format!("choosing a disk of {name}"))?;
-    confirm(&loss(name, disk), args.yes)?;
-    let request = ApiRequest::new(Verb::WipeDisk).with_body(&WipeRequest {
+    let seen = WipeRequest {
         name: disk.name.clone(),
         size_bytes: disk.size_bytes,
         model: disk.model.clone(),
         serial: disk.serial.clone(),
-    })?;
-    runtime.block_on(ask(&request)).with_context(|| format!("clearing {} of {name}", disk.name))?;
+    };
+    let (outcome, text) = if adopts {
+        confirm(&takeover(name, disk), args.yes)?;
+        let send = async |secret| {
+            let request =
+                ApiRequest::new(Verb::AdoptDisk).with_body(&AdoptRequest { disk: seen.clone(), secret })?;
+            open().await?.document::<Adoption>(&request).await
+        };
+        let adopt = async {
+            let Adoption { volume, sealed_secret } = send(None).await?;
+            if let Some(sealed) = sealed_secret {
+                let keys = locked::recovery_key(&selected.directory()?)?;
+                let (secret, _) = locked::secret_for(&target, name, &Wrapped(sealed), &keys)?;
+                ensure!(
+                    send(Some(secret.0)).await?.sealed_secret.is_none(),
+                    "the machine has ignored the key"
+                );
+            }
+            Ok(volume)
+        };
+        let volume = runtime.block_on(adopt).with_context(|| format!("adopting {} of {name}", disk.name))?;
+        ("adopted", format!("is its volume {}", volume.escape_debug()))
+    } else {
+        confirm(&loss(name, disk), args.yes)?;
+        let request = ApiRequest::new(Verb::WipeDisk).with_body(&seen)?;
+        runtime.block_on(ask(&request)).with_context(|| format!("clearing {} of {name}", disk.name))?;
+        ("cleared", "is blank".to_owned())
+    };
     if context.json {
-        return print::json(json!({ "machine": name, "disk": disk.name, "outcome": "cleared" }));
+        return print::json(json!({ "machine": name, "disk": disk.name, "outcome": outcome }));
     }
-    print::line(format_args!("{name}: {} is blank", disk.name))
+    print::line(format_args!("{name}: {} {text}", disk.name))
+}
+
+fn takeover(machine: &str, disk: &Disk) -> String {
+    let holds = disk.holds.as_deref().unwrap_or_default();
+    format!(
+        "{machine} takes over {}, which holds {holds}. Its services then start with that data.",
+        disk.name
+    )
 }
 
 /// Finds a disk by its name or serial number, which the machine must not use.

@@ -1,6 +1,7 @@
 //! `slipway disk keys`: the keys of an encrypted disk, for a rescue with cryptsetup.
 
 use std::fs::{self, DirBuilder, File};
+use std::io::{Cursor, Read as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
@@ -8,7 +9,7 @@ use anyhow::{Context as _, Result};
 use fleet::cluster::git;
 use fleet::node::locked;
 use image_format::disk::{DATA, STATE};
-use image_format::disk_record;
+use image_format::disk_record::{self, SECOND_LAYOUT};
 use machine_config::volumes::VolumeName;
 use serde_json::{Value, json};
 use trust::disk_secret::{CIPHER, Wrapped};
@@ -16,9 +17,12 @@ use trust::disk_secret::{CIPHER, Wrapped};
 use super::print;
 use crate::Context;
 
+/// The first partition of a disk with large sectors begins here.
+const HEAD: u64 = 8 << 20;
+
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The machine's system disk, such as /dev/sdb, or a copy of its first MiB
+    /// A machine's system disk or the disk of a volume, such as /dev/sdb, or a copy of its first 8 MiB
     disk: PathBuf,
     /// New directory for the keys, one for each partition
     #[arg(long, value_name = "DIR")]
@@ -30,20 +34,14 @@ pub struct Args {
 
 pub(super) fn run(Args { disk, output, cluster }: &Args, context: &Context) -> Result<()> {
     let shown = disk.display();
-    let record = File::open(disk)
-        .and_then(|mut file| disk_record::read(&mut file))
+    let mut head = Vec::new();
+    File::open(disk)
+        .and_then(|file| file.take(HEAD).read_to_end(&mut head))
         .with_context(|| format!("reading {shown}"))?;
-    let wrapped = record.and_then(|(_, record)| {
-        serde_json::from_value::<Wrapped>(
-            serde_json::from_slice::<Value>(&record).ok()?.pointer_mut("/keys/recovery")?.take(),
-        )
-        .ok()
-    });
-    let wrapped = wrapped.with_context(|| {
-        format!("{shown} is no encrypted system disk: name the whole disk, not a partition")
-    })?;
+    let Found { wrapped, is_luks, is_mirror } = find(&head)
+        .with_context(|| format!("{shown} has no encrypted data of a machine: name the whole disk"))?;
     let (secret, owner) = wrapped
-        .open(&locked::recovery_key(cluster)?)
+        .open_with_any(&locked::recovery_key(cluster)?)
         .with_context(|| format!("opening the secret of {shown}"))?;
 
     DirBuilder::new().mode(0o700).create(output).with_context(|| format!("creating {}", output.display()))?;
@@ -53,12 +51,43 @@ pub(super) fn run(Args { disk, output, cluster }: &Args, context: &Context) -> R
         fs::write(&path, secret.volume_key(label)).with_context(|| format!("writing {}", path.display()))?;
     }
     if context.json {
-        return print::json(json!({ "machine": owner, "keys": output, "cipher": CIPHER }));
+        let format = if is_luks { "luks2" } else { "plain" };
+        return print::json(json!({ "machine": owner, "keys": output, "cipher": CIPHER, "format": format }));
     }
+    let mut device = format!("/dev/disk/by-partlabel/{}", DATA.name);
+    let mut commands = String::new();
+    if is_mirror {
+        commands = format!("  mdadm --assemble --run --readonly /dev/md100 {device}\n");
+        device = "/dev/md100".to_owned();
+    }
+    let options =
+        if is_luks { String::new() } else { format!(" --type plain --cipher {CIPHER} --key-size 512") };
     print::line(format_args!(
-        "{shown} is the disk of {owner:?}. Open each partition with the key of its name:\n  cryptsetup open --readonly \
-         --type plain --cipher {CIPHER} --key-size 512 --key-file {:?} /dev/disk/by-partlabel/{} data",
-        output.join(DATA.name),
-        DATA.name
+        "{shown} is a disk of {owner:?}. Open each partition with the key of its name, for example:\n{commands}  \
+         cryptsetup open --readonly{options} --key-file {:?} {device} data",
+        output.join(DATA.name)
     ))
+}
+
+struct Found {
+    wrapped: Wrapped,
+    is_luks: bool,
+    is_mirror: bool,
+}
+
+/// A system disk has the secret in its record. A volume, a partition and an array have it in their LUKS2 header.
+fn find(head: &[u8]) -> Option<Found> {
+    let in_record = || {
+        let document: Value =
+            serde_json::from_slice(&disk_record::read(&mut Cursor::new(head)).ok()??.1).ok()?;
+        let second = document.get(SECOND_LAYOUT);
+        let record = second.unwrap_or(&document);
+        let wrapped = Wrapped(record["keys"]["recovery"].as_str()?.to_owned());
+        let is_luks = second.is_some() && record["raid"]["has-luks-header"] != false;
+        Some(Found { wrapped, is_luks, is_mirror: record["raid"].is_object() })
+    };
+    let in_header = |at| {
+        Some(Found { wrapped: Wrapped::in_luks_header(head.get(at..)?)?, is_luks: true, is_mirror: false })
+    };
+    in_record().or_else(|| (0..head.len()).step_by(4096).find_map(in_header))
 }

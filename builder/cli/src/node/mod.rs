@@ -245,6 +245,7 @@ mod tests {
                         | node_api::Verb::TryConfig
                         | node_api::Verb::ShutdownState
                         | node_api::Verb::WipeDisk
+                        | node_api::Verb::AdoptDisk
                         | node_api::Verb::ResetMachine
                 )
                 && !route.path.starts_with("/v1/inspect/")

@@ -93,7 +93,7 @@ impl BuildArgs {
             let mut fleet = Fleet {
                 target: Target::load(lab, None, &[], site)?,
                 api: Some(Kubernetes::load(lab, site)?),
-                recovery_key: directory::read_secrets(lab)?.disk_recovery().map(Into::into),
+                recovery_key: directory::read_secrets(lab)?.disk_recovery_keys().map(Into::into),
                 ..real.clone()
             };
             let mut report = Report::default();

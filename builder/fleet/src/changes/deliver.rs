@@ -39,7 +39,7 @@ impl Cluster<'_> {
         });
         Ok(Fleet {
             recovery_key: locked::is_routine(&self.plan)
-                .then(|| self.secrets.disk_recovery())
+                .then(|| self.secrets.disk_recovery_keys())
                 .flatten()
                 .map(Into::into),
             target,

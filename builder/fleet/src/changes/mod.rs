@@ -126,6 +126,11 @@ impl<'a> Cluster<'a> {
             "secrets.toml is older than the configs in {}, and lacks a key for Secrets: get the newer file",
             directory.join("machines").display()
         );
+        ensure!(
+            knows_recovery_keys(&secrets, &current),
+            "secrets.toml is older than the configs in {}, and lacks their disk-recovery-key: get the newer file",
+            directory.display()
+        );
         git::check_origin(&secrets, &current)?;
         review::refuse_impossible(&plan, &current)?;
         let directory = directory.to_owned();
@@ -332,6 +337,12 @@ impl<'a> Cluster<'a> {
             names.filter(|name| self.config_of(name).is_some_and(|it| it.parts.kubernetes_ca().is_some()));
         Ok(nodes.filter_map(|name| name.parse().ok()).collect())
     }
+}
+
+fn knows_recovery_keys(secrets: &Secrets, configs: &Configs) -> bool {
+    let Some(keys) = secrets.disk_recovery_keys() else { return true };
+    let known = Vec::from_iter(keys.iter().map(|key| String::from(key.public())));
+    configs.values().filter_map(|config| config.disk_recovery.as_ref()).all(|key| known.contains(key))
 }
 
 fn has_newest_key(secrets: &Secrets, configs: &Configs) -> bool {

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use machine_config::MachineName;
 use machine_config::encryption::EncryptionKeys;
 use node_api::Verb;
-use node_api::reply::{Accepted, Service};
+use node_api::reply::{Accepted, Disks, Service};
 
 use super::Cluster;
 use crate::cluster::secrets::new_encryption_key;
@@ -33,6 +33,8 @@ pub enum Secret {
     Bootstrap,
     /// All CAs, with every certificate.
     Ca,
+    /// The key that opens the encrypted disks of all machines.
+    DiskRecovery,
 }
 
 impl Cluster<'_> {
@@ -50,6 +52,7 @@ impl Cluster<'_> {
                 self.apply(configs).await
             }
             Secret::Ca => self.rotate_cas().await,
+            Secret::DiskRecovery => self.rotate_disk_recovery_key().await,
         }
     }
 
@@ -58,6 +61,45 @@ impl Cluster<'_> {
         let configs = self.new_configs(false)?;
         self.check_reachable(&configs).await?;
         self.apply(configs).await
+    }
+
+    /// Machines seal their secrets for the new key. The data keeps its encryption.
+    async fn rotate_disk_recovery_key(&mut self) -> Result<()> {
+        ensure!(self.plan.system.disk_encryption.is_some(), "the cluster has no `disk-encryption`");
+        // After an interruption, this makes one more key. All of them stay in the secrets.
+        self.secrets.rotate_disk_recovery_key().context("making a new key")?;
+        // A machine that is off keeps the old key until it gets its config.
+        let configs = self.new_configs(false)?;
+        self.apply(configs).await?;
+        let key = self.secrets.disk_recovery().map(|key| String::from(key.public()));
+        let answering = self.answering().await?;
+        let silent = self
+            .target()?
+            .machines
+            .into_iter()
+            .filter(|it| !answering.iter().any(|name| name.as_str() == it.name));
+        for machine in silent {
+            self.around
+                .progress
+                .note(&format!("{} does not answer, and has not confirmed the new key", machine.name));
+        }
+        for machine in answering {
+            wait_until(&format!("the disks of {machine} have the new recovery key"), async || {
+                let disks: Disks = self.ask(&machine, &ApiRequest::new(Verb::Disks)).await?;
+                let Some(encryption) = disks.layers.encryption else {
+                    self.around.progress.note(&format!(
+                        "{machine} cannot confirm the new key: its disks are plain, or its version is old"
+                    ));
+                    return Ok(());
+                };
+                ensure!(encryption.recovery_key == key, "slipway status shows the reason");
+                self.around.progress.note(&format!("the disks of {machine} have the new recovery key"));
+                Ok(())
+            })
+            .await?;
+        }
+        self.around.progress.note("back up secrets.toml: earlier copies lack the new key");
+        Ok(())
     }
 
     async fn rotate_encryption_key(&mut self) -> Result<()> {

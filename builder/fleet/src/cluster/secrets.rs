@@ -29,6 +29,9 @@ pub struct Secrets {
     /// Opens the encrypted disks of all machines. No machine has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_recovery_key: Option<Secret>,
+    /// Open the disks that have missed a rotation, such as those on a shelf.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub old_disk_recovery_keys: Vec<Secret>,
     /// Signs service account tokens.
     pub service_account_key: PrivateKey,
     /// During a change, the old key and then the new one.
@@ -84,6 +87,7 @@ impl Secrets {
             service_account_key: private.try_into()?,
             service_account_public_key: public.try_into()?,
             disk_recovery_key: None,
+            old_disk_recovery_keys: Vec::new(),
             next_service_account_key: None,
             old_service_account_key_until: None,
             pods_need_old_cas_until: None,
@@ -163,6 +167,17 @@ impl Secrets {
 
     pub fn disk_recovery(&self) -> Option<KeyPair> {
         self.disk_recovery_key.as_ref().map(|key| KeyPair::derive(key.expose().as_bytes()))
+    }
+
+    /// The current key, and the old ones.
+    pub fn disk_recovery_keys(&self) -> Option<Vec<KeyPair>> {
+        let old = self.old_disk_recovery_keys.iter().map(|key| KeyPair::derive(key.expose().as_bytes()));
+        Some([self.disk_recovery()?].into_iter().chain(old).collect())
+    }
+
+    pub fn rotate_disk_recovery_key(&mut self) -> Result<(), getrandom::Error> {
+        self.old_disk_recovery_keys.extend(self.disk_recovery_key.replace(new_encryption_key()?));
+        Ok(())
     }
 
     /// Adds what new nodes and settings need, and drops the tokens of removed nodes.

@@ -6,11 +6,13 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use trust::disk_secret::{Challenge, Greeting, LINE_MAX, Wrapped};
+use trust::disk_secret::{BadBox, Challenge, DiskSecret, Greeting, LINE_MAX, Wrapped};
 use trust::enrolment::KeyPair;
 
 use super::{CONNECT_TIMEOUT, Machine, Target};
 use crate::cluster::{Plan, directory};
+
+const OPENING: &str = "opening its request with this cluster's recovery key";
 
 /// The error of a connection to such a machine.
 #[derive(Debug, thiserror::Error)]
@@ -30,21 +32,32 @@ pub fn is_routine(plan: &Plan) -> bool {
     plan.system.disk_encryption.as_ref().is_some_and(|ways| ways.needs_operator())
 }
 
-pub fn recovery_key(cluster: &Path) -> Result<KeyPair> {
+pub fn recovery_key(cluster: &Path) -> Result<Vec<KeyPair>> {
     directory::read_secrets(cluster)?
-        .disk_recovery()
+        .disk_recovery_keys()
         .context("the cluster's secrets have no disk-recovery-key: get the newest copy of its directory")
 }
 
+/// Opens a secret that a machine has sent, if it is the machine's own. Also returns the name in the box.
+pub fn secret_for(
+    target: &Target,
+    machine: &str,
+    wrapped: &Wrapped,
+    keys: &[KeyPair],
+) -> Result<(DiskSecret, String)> {
+    let (secret, owner) = wrapped.open_with_any(keys).context(OPENING)?;
+    ensure!(
+        target.signed_for(machine).is_some_and(|name| name.as_str() == owner),
+        "it asks for the key of {owner:?}"
+    );
+    Ok((secret, owner))
+}
+
 impl Answer {
-    pub fn new(target: &Target, machine: &str, challenge: &str, key: &KeyPair) -> Result<Self> {
-        const OPENING: &str = "opening its request with this cluster's recovery key";
-        let Challenge { wrapped, reply_to, reason } = Challenge::open(challenge, key).context(OPENING)?;
-        let (secret, owner) = wrapped.open(key).context(OPENING)?;
-        ensure!(
-            target.signed_for(machine).is_some_and(|name| name.as_str() == owner),
-            "it asks for the key of {owner:?}"
-        );
+    pub fn new(target: &Target, machine: &str, challenge: &str, keys: &[KeyPair]) -> Result<Self> {
+        let opened = keys.iter().find_map(|key| Challenge::open(challenge, key).ok());
+        let Challenge { wrapped, reply_to, reason } = opened.ok_or(BadBox).context(OPENING)?;
+        let (secret, owner) = secret_for(target, machine, &wrapped, keys)?;
         Ok(Self { reason: printable(&reason), wrapped: secret.wrap(&owner, &reply_to)? })
     }
 
@@ -78,8 +91,6 @@ fn printable(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use trust::disk_secret::DiskSecret;
-
     use super::*;
 
     #[test]
@@ -89,7 +100,9 @@ mod tests {
         let challenge = Challenge { wrapped, reply_to: boot.public(), reason: "a\x1bb".to_owned() }
             .seal(&recovery.public())
             .unwrap();
-        let answer = |machine, key| Answer::new(&Target::simulated(Vec::new()), machine, &challenge, key);
+        let answer = |machine, key| {
+            Answer::new(&Target::simulated(Vec::new()), machine, &challenge, std::slice::from_ref(key))
+        };
         let Answer { reason, wrapped } = answer("cp1", &recovery).unwrap();
         assert_eq!((reason.as_str(), wrapped.open(&boot).unwrap().0), ("a b", secret));
         assert_eq!(answer("w1", &recovery).unwrap_err().to_string(), "it asks for the key of \"cp1\"");

@@ -45,7 +45,7 @@ const WITHOUT_API: &str = "machines change without a lock against other operator
 #[derive(Debug, Clone)]
 pub struct Fleet {
     /// For machines that only an operator can unlock after their reboot.
-    pub recovery_key: Option<Arc<KeyPair>>,
+    pub recovery_key: Option<Arc<[KeyPair]>>,
     pub target: Target,
     pub roles: Roles,
     /// Has the lock for all changes, and moves pods. None if it does not answer.
@@ -137,7 +137,7 @@ impl Fleet {
     }
 
     /// Returns the state of a machine that cannot read its disk yet, and whether it needs help.
-    async fn unlock(&self, machine: &node::Machine) -> Option<(String, bool)> {
+    pub(crate) async fn unlock(&self, machine: &node::Machine) -> Option<(String, bool)> {
         let waiting: Waiting =
             Connection::open(&self.target, machine, BOOT_POLL).await.err()?.downcast().ok()?;
         let (Some(challenge), Some(key)) = (&waiting.0.challenge, &self.recovery_key) else {

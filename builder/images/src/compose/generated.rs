@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, Result};
 use image_format::Digest;
 use image_format::manifest::{ImagePath, Manifest};
-use image_format::uki::{IGNORES_SETTINGS, READS_SCHEMA};
+use image_format::uki::{BUILT, IGNORES_SETTINGS, READS_SCHEMA, READS_SECOND_LAYOUT};
 use machine_config::machine::SCHEMA;
 use machine_config::service::{Group, Table};
 use serde::Serialize;
@@ -102,7 +102,7 @@ pub(super) fn part(info: &ImageInfo, rest: &Manifest) -> Result<(Part, String)> 
     add(&format!("{HOME}/image.toml"), image)?;
     // PID 1 shows this line and parses no TOML.
     add(&format!("{HOME}/label"), format!("role {role}, version {version}"))?;
-    add("/etc/os-release", os_release(role, &version))?;
+    add("/etc/os-release", os_release(role, &version, info.built.as_second()))?;
     Ok((part, version))
 }
 
@@ -112,10 +112,11 @@ fn version(rest: &Manifest, generated: &Manifest, packages: &Digest) -> String {
     format!("{}+{}", env!("CARGO_PKG_VERSION"), content.get(..8).unwrap_or_default())
 }
 
-fn os_release(role: &str, version: &str) -> String {
+fn os_release(role: &str, version: &str, built: i64) -> String {
     format!(
         "NAME=Slipway\nID=slipway\nVERSION_ID={version}\nVARIANT_ID={role}\n\
-         PRETTY_NAME=\"Slipway {version} ({role})\"\n{IGNORES_SETTINGS}\n{READS_SCHEMA}{SCHEMA}\n"
+         PRETTY_NAME=\"Slipway {version} ({role})\"\n{IGNORES_SETTINGS}\n{READS_SCHEMA}{SCHEMA}\n\
+         {READS_SECOND_LAYOUT}\n{BUILT}{built}\n"
     )
 }
 

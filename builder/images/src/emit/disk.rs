@@ -1,6 +1,7 @@
 //! The disk image: the disk of a VM, or a file to write to a machine's disk.
 //!
-//! STATE and DATA are empty. The first boot formats them and gives the disk new identifiers.
+//! In the formats of VMs, STATE and DATA are empty: the first boot formats them and gives the disk new identifiers. The raw
+//! file ends before them, so it can be written over a machine's disk.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -10,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use fscommon::StreamSlice;
-use image_format::disk::{self, DISK_BYTES, ESP, Guids, PARTITIONS, SLOT_A};
+use image_format::disk::{self, DISK_BYTES, ESP, Guids, PARTITIONS, SHORT_IMAGE_BYTES, SLOT_A};
 use image_format::{bios, esp};
 use uuid::Uuid;
 
@@ -24,7 +25,9 @@ pub const QCOW2: &str = "disk.qcow2";
 const SECTOR_SIZE: u16 = 512;
 
 pub(super) fn write(files: &BootFiles, tools: &BootTools, directory: &Path) -> Result<()> {
-    convert(&["-O", "qcow2"], QCOW2, files, tools, directory)
+    convert(&["-O", "qcow2"], QCOW2, files, tools, directory)?;
+    let path = directory.join(RAW);
+    write_raw(files, &[], SHORT_IMAGE_BYTES, &path).with_context(|| format!("writing {}", path.display()))
 }
 
 /// Writes only `disk.FORMAT`. `options` are for qemu-img.
@@ -35,8 +38,7 @@ pub(super) fn write_as(
     tools: &BootTools,
     directory: &Path,
 ) -> Result<()> {
-    convert(&["-O", format, "-o", options], &format!("disk.{format}"), files, tools, directory)?;
-    fs::remove_file(directory.join(RAW)).context("removing the raw image")
+    convert(&["-O", format, "-o", options], &format!("disk.{format}"), files, tools, directory)
 }
 
 /// Azure takes only fixed disks of whole MiB. Without `force_size`, qemu-img rounds the size to cylinders.
@@ -49,7 +51,7 @@ pub(super) fn write_vhd(files: &BootFiles, tools: &BootTools, directory: &Path) 
 pub(super) fn write_gce(files: &BootFiles, directory: &Path) -> Result<()> {
     let (raw, path) = (directory.join(RAW), directory.join("disk.tar.gz"));
     let write = || -> Result<()> {
-        write_raw(files, &[], &raw)?;
+        write_raw(files, &[], DISK_BYTES, &raw)?;
         let (mut header, size) = (tar::Header::new_gnu(), DISK_BYTES.next_multiple_of(1 << 30));
         header.set_size(size);
         header.set_mode(0o644);
@@ -72,22 +74,28 @@ fn convert(
     directory: &Path,
 ) -> Result<()> {
     let path = directory.join(RAW);
-    write_raw(files, &[], &path).with_context(|| format!("writing {}", path.display()))?;
+    write_raw(files, &[], DISK_BYTES, &path).with_context(|| format!("writing {}", path.display()))?;
     let (from, to) = (format!("/out/{RAW}"), format!("/out/{name}"));
     tools.run(&[&["qemu-img", "convert", "-f", "raw"], options, &[&from, &to]].concat(), &[], directory)?;
-    Ok(())
+    fs::remove_file(path).context("removing the raw image")
 }
 
 /// `firmware` has further files for the boot partition.
-pub(super) fn write_raw(files: &BootFiles, firmware: &[(&str, PathBuf)], path: &Path) -> Result<()> {
+pub(super) fn write_raw(
+    files: &BootFiles,
+    firmware: &[(&str, PathBuf)],
+    bytes: u64,
+    path: &Path,
+) -> Result<()> {
     let id = |name: &str| Uuid::new_v5(&NAMESPACE, format!("{name} {}", files.root).as_bytes());
     let mut disk = File::options().read(true).write(true).create_new(true).open(path)?;
-    disk.set_len(DISK_BYTES)?;
+    disk.set_len(bytes)?;
     let guids = Guids {
         disk: id("disk").to_bytes_le(),
         partitions: PARTITIONS.map(|partition| id(partition.name).to_bytes_le()),
     };
-    disk::write_table(&mut disk, SECTOR_SIZE.into(), &guids)?;
+    let write_table = if bytes < DISK_BYTES { disk::write_short_table } else { disk::write_table };
+    write_table(&mut disk, SECTOR_SIZE.into(), &guids)?;
 
     let (mut loaders, mut uki) = (vec![(files.arch.boot_loader(), open(&files.loader)?)], open(&files.uki)?);
     for (name, file) in firmware {

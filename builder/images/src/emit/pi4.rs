@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
+use image_format::disk::SHORT_IMAGE_BYTES;
 
 use super::{BootFiles, BootTools, disk};
 use crate::recipe::linux_image::PI4_DEVICE_TREES;
@@ -19,5 +20,6 @@ pub(super) fn write(files: &BootFiles, tools: &BootTools, directory: &Path) -> R
     let mut firmware = vec![("config.txt", config.path().to_owned())];
     firmware.extend(FIRMWARE.map(|(name, from)| (name, tools.loader(&format!("usr/lib/{from}/{name}")))));
     firmware.extend(PI4_DEVICE_TREES.map(|name| (name, files.kernel.image.with_file_name(name))));
-    disk::write_raw(files, &firmware, &path).with_context(|| format!("writing {}", path.display()))
+    disk::write_raw(files, &firmware, SHORT_IMAGE_BYTES, &path)
+        .with_context(|| format!("writing {}", path.display()))
 }

@@ -1,46 +1,23 @@
-//! The settings that a machine with encrypted or mirrored disks needs before it can read STATE. They have no secrets.
+//! Stores the settings that a machine needs before it can read STATE.
 
 use std::io::{self, BufReader};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use machine_config::kubernetes::Kubernetes;
-use machine_config::system::System;
-use machine_config::{MachineConfig, PlainConfig};
-use node_api::limits::CONFIG_BYTES_MAX;
+use disk::early_config::{is_needed, text};
+use machine_config::MachineConfig;
 use node_common::disk_requests::{DisksRequest, SOCKET};
 use node_common::files::{self, FileError};
 use node_common::notify::Notifier;
 use node_common::paths;
 
 use super::ConfigAgentError;
-use crate::{health, socket};
+use crate::health;
+use node_common::socket;
 
 /// A request of the node API may be waiting.
 const STORED_WITHIN: Duration = Duration::from_secs(3);
-
-pub(crate) fn is_needed(config: &MachineConfig) -> bool {
-    config.mirror.is_some() || config.system.disk_encryption.is_some()
-}
-
-pub(crate) fn text(config: &MachineConfig) -> String {
-    let mut plain = config.plain();
-    plain.system = System {
-        hosts: plain.system.hosts,
-        disk_encryption: plain.system.disk_encryption,
-        ..System::default()
-    };
-    plain.cluster.kubernetes = Kubernetes::default();
-    plain.cluster.machines.clear();
-    // This type always encodes.
-    toml::to_string(&plain).unwrap_or_default()
-}
-
-pub(crate) fn load() -> Option<(PlainConfig, String)> {
-    let text = files::read_text(paths::EARLY_CONFIG.as_ref(), CONFIG_BYTES_MAX as u64).ok()?;
-    Some((PlainConfig::parse(&text).ok()?, text))
-}
 
 pub(super) fn store(config: &MachineConfig) -> Result<(), FileError> {
     let path = Path::new(paths::EARLY_CONFIG);

@@ -4,7 +4,7 @@
 
 mod choice;
 mod configs;
-pub(crate) mod early;
+mod early;
 mod errors;
 mod iso9660;
 mod live;
@@ -28,8 +28,7 @@ use machine_config::admission::{Binding, MachineContext};
 use trust::envelope::{BadPublicKey, PublicKey, signer, verify};
 
 use crate::restart::RestartError;
-use crate::storage;
-use crate::storage::record::Record;
+use disk::record::Record;
 use node_common::files::FileError;
 use node_common::image::{Image, ImageError};
 use node_common::{disks, paths};
@@ -89,7 +88,7 @@ pub(crate) fn new_config() -> Option<MachineConfig> {
 pub(crate) fn owner(partition: &Path, new: Option<&MachineConfig>) -> Option<(Binding, bool)> {
     let sysfs = std::fs::canonicalize(Path::new("/sys/class/block").join(partition.file_name()?)).ok()?;
     let disk = disks::node(disks::disk_of(&sysfs)?);
-    if storage::is_reset(&disk) {
+    if disk::is_reset(&disk) {
         return None;
     }
     let (binding, is_acceptable) = match Record::load(&disk).ok().flatten().filter(|record| record.is_in_use)

@@ -13,9 +13,9 @@ use machine_config::service::Group;
 use node_api::limits::CONFIG_BYTES_MAX;
 use node_api::reply::ConfigChange;
 
-use crate::socket;
 use node_common::files::FileError;
 use node_common::paths;
+use node_common::socket;
 
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 

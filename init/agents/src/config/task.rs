@@ -15,7 +15,6 @@ use super::configs::Configs;
 use super::live::{needs_reboot, on_trial};
 use super::offer::{self, Offer};
 use super::{early, member, observe, record, trial};
-use crate::storage;
 use node_api::reply::TrialPhase;
 use node_common::image::Image;
 use node_common::notify::Notifier;
@@ -178,7 +177,7 @@ fn answer(
         offer.answer(&Ok(configs.change(false)));
         return Ok(());
     };
-    if let Err(reason) = storage::check_change(&configs.running, &accepted.config) {
+    if let Err(reason) = disk::check_change(&configs.running, &accepted.config) {
         offer.answer(&Err(reason));
         return Ok(());
     }

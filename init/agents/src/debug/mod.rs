@@ -21,7 +21,7 @@ use node_common::process::Outcome;
 use node_common::text::one_line;
 use node_common::{files, paths};
 
-use crate::socket;
+use node_common::socket;
 
 const NOTE_CHARS_MAX: usize = 300;
 

@@ -18,7 +18,7 @@ use node_api::limits::DEBUG_WITHIN;
 use node_sys::container;
 
 use super::root;
-use crate::socket;
+use node_common::socket;
 
 const POLL: Duration = Duration::from_millis(200);
 const CHUNK_BYTES: usize = 32 * 1024;

@@ -18,7 +18,7 @@ use super::network::{Address, AddressError};
 use super::{identity, user_data};
 use crate::config;
 use crate::network::apply::Links;
-use crate::storage::{self, Disks, Progress, StorageError};
+use disk::{Disks, Progress, StorageError};
 
 const CMDLINE_MAX: u64 = 64 * 1024;
 /// Between requests.
@@ -47,7 +47,7 @@ pub enum EnrolError {
 pub fn run() -> Result<(), EnrolError> {
     let cmdline = files::read_text(Path::new("/proc/cmdline"), CMDLINE_MAX)?;
     // After an installation, the machine boots without these arguments.
-    let arguments = arguments::parse(&cmdline).or_else(|| arguments::parse(&storage::boot_arguments()?));
+    let arguments = arguments::parse(&cmdline).or_else(|| arguments::parse(&disk::boot_arguments()?));
     let platform = Platform::from_cmdline(&cmdline);
     let mut notifier = Notifier::from_environment();
     let runtime =
@@ -68,7 +68,7 @@ async fn enrol(arguments: &Arguments, notifier: &mut Notifier) -> Result<(), Enr
     if config::exists() {
         return Ok(());
     }
-    let mut disks = Disks::new()?;
+    let mut disks = Disks::new(&crate::HOST)?;
     let key = KeyPair::generate();
     let links = Links::open().map_err(AddressError::Netlink)?;
     let mut turns = Turns::new(arguments);

@@ -15,11 +15,11 @@ use super::outcome::text;
 use super::status::QUORUM_PATIENCE;
 use super::{peer_name, restore, server, settings, snapshots, status};
 use crate::machine::MachineError;
-use crate::socket;
 use node_common::etcd::SOCKET;
 use node_common::files::{self, FileError};
 use node_common::monotonic::Monotonic;
 use node_common::notify::Notifier;
+use node_common::socket;
 
 /// Until the member has a vote in a cluster with a leader.
 const JOIN_POLL: Duration = Duration::from_secs(2);

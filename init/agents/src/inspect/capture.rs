@@ -11,7 +11,8 @@ use node_api::limits::{CAPTURE_BYTES_MAX, CAPTURE_SECONDS_MAX};
 use node_sys::packet::Capture;
 
 use super::{filter, links, probe};
-use crate::{machine, socket};
+use crate::machine;
+use node_common::socket;
 
 /// The longest time until the client sees a packet, and until the agent notices that the client has left.
 const FLUSH_EVERY: Duration = Duration::from_millis(250);

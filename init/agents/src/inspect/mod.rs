@@ -22,7 +22,7 @@ use node_common::files::FileError;
 use node_common::notify::Notifier;
 use node_common::paths;
 
-use crate::socket;
+use node_common::socket;
 
 const CLIENTS_MAX: usize = 4;
 const ERROR_PAUSE: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::io;
 
 use image_format::bios;
 
-use crate::storage::partition::Disk;
+use node_common::disks::Disk;
 
 /// Moves the active flag off the protective entry. Returns whether that was necessary.
 pub(super) fn repair(disk: &mut impl Disk) -> io::Result<bool> {
@@ -27,8 +27,8 @@ mod tests {
     use image_format::disk::{self, DISK_BYTES, Guids};
 
     use super::*;
-    use crate::storage::partition::write_at;
-    use crate::storage::power_cuts::{self, Recorder};
+    use node_common::disks::write_at;
+    use power_cuts::Recorder;
 
     const GUIDS: Guids =
         Guids { disk: [1; 16], partitions: [[2; 16], [3; 16], [4; 16], [5; 16], [6; 16], [7; 16]] };

@@ -24,10 +24,10 @@ use node_sys::uncached::Uncached;
 use node_sys::{block, host};
 
 use crate::machine::{self, MachineError};
-use crate::storage::encryption::tpm;
-use crate::storage::system_disks::SystemDisks;
-use crate::storage::{StorageError, content, observe};
 use crate::update::replica;
+use disk::encryption::tpm;
+use disk::system_disks::SystemDisks;
+use disk::{StorageError, content, observe};
 pub(crate) use write::{BootFiles, check_slot, write_boot_files, write_slot};
 
 #[derive(Debug, thiserror::Error)]
@@ -93,7 +93,7 @@ fn on_disk(disk: &Path) -> Result<(), InstallError> {
     let find = |name: &'static str| {
         disks::partition(disk, name).map_err(step(format!("listing {}", disk.display())))
     };
-    let bootable = match find(ESP.name)? {
+    let mut bootable = match find(ESP.name)? {
         Some(esp) => Some(is_bootable(disk, &esp).map_err(step(format!("reading {}", disk.display())))?),
         None => None,
     };
@@ -102,6 +102,21 @@ fn on_disk(disk: &Path) -> Result<(), InstallError> {
     let PlainConfig { install, .. } = machine::load_plain()?;
     let mut notifier = Notifier::from_environment();
     let node = disks::node(disk);
+    let built = Image::load(Path::new(paths::IMAGE))?.generation();
+    if install
+        && source.join(medium::SLOT).exists()
+        && bootable == Some(true)
+        && replica::is_older(&node, built)
+    {
+        notifier.status(&format!("replacing the older system on {}", node.display()));
+        // The other disk of a mirror then gets the new boot loader, too.
+        for disk in SystemDisks::load()?.paths() {
+            replica::make_unbootable(disk).map_err(|error| {
+                step(format!("writing to {}", disk.display()))(io::Error::other(error.to_string()))
+            })?;
+        }
+        bootable = Some(false);
+    }
     if bootable == Some(true) {
         match File::options().read(true).write(true).open(&node).and_then(|mut disk| mbr::repair(&mut disk)) {
             Ok(true) => {

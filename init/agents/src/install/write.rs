@@ -7,7 +7,7 @@ use image_format::{Digest, bios, esp, slot};
 use machine_config::Arch;
 
 use super::{InstallError, step};
-use crate::storage::partition::Disk;
+use node_common::disks::Disk;
 
 /// Bytes between two flushes. More would fill the memory with data for a slow disk.
 const FLUSH_INTERVAL: u64 = 64 << 20;
@@ -168,7 +168,7 @@ mod tests {
     use image_format::uki;
 
     use super::*;
-    use crate::storage::power_cuts::{self, Recorder};
+    use power_cuts::Recorder;
 
     /// A small disk with the ESP, the slot, and a last sector that shows when the installation was reported as complete.
     const ESP: (u64, u64) = (1 << 20, 1 << 20);

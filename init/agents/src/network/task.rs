@@ -54,7 +54,7 @@ pub fn run() -> Result<(), NetworkAgentError> {
     serve(machine::load_plain()?, Phase::Service)
 }
 
-/// The same inside the storage agent, which cannot read STATE yet.
+/// The same while the storage agent cannot read STATE yet.
 pub(crate) fn run_early(config: PlainConfig, used_nic: Option<String>) -> Result<(), NetworkAgentError> {
     serve(config, Phase::Early { used_nic })
 }

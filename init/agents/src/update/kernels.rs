@@ -8,7 +8,7 @@ use image_format::kernel_name::{KernelName, KernelState};
 use image_format::{Digest, bios, cmdline, uki};
 use machine_config::schema::Reader;
 
-use crate::storage::partition::Disk;
+use node_common::disks::Disk;
 
 /// The field for the image's version in the kernel's `os-release`.
 const VERSION: &str = "SLIPWAY_VERSION=";
@@ -24,6 +24,9 @@ pub(super) struct Kernel {
     pub(super) is_signed: bool,
     /// The machine configs that its system reads.
     pub(super) reader: Reader,
+    pub(super) reads_second_layout: bool,
+    /// The date of its packages. 0 up to 0.3.0.
+    pub(super) built: u64,
     entry: Entry,
 }
 
@@ -60,6 +63,8 @@ fn inspect<D: Read + Seek>(volume: &mut Volume<D>, entry: Entry) -> Option<Kerne
             true => Reader::UpToSchema(schema.unwrap_or(2)),
             false => Reader::FirstRelease,
         },
+        reads_second_layout: os_release.lines().any(|line| line == uki::READS_SECOND_LAYOUT),
+        built: os_release.lines().find_map(|line| line.strip_prefix(uki::BUILT)?.parse().ok()).unwrap_or(0),
         entry,
     })
 }

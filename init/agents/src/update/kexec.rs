@@ -16,9 +16,9 @@ use node_common::files::FileError;
 use node_common::notify::Notifier;
 use node_common::{memory, paths};
 
-use super::{disk, kernels, secure_boot};
-use crate::socket;
-use crate::storage::encryption::tpm;
+use super::{kernels, partitions, secure_boot};
+use disk::encryption::tpm;
+use node_common::socket;
 
 /// GRUB names its partition. With UEFI, a variable does, which the next kernel can still read.
 const LOADER: &str = "slipway.loader=";
@@ -57,7 +57,7 @@ fn load() -> Result<String, Box<dyn Error>> {
     if tpm::is_in_use() {
         return Err("the TPM unlocks the disks only after the firmware".into());
     }
-    let mut esp = File::options().read(true).write(true).open(disk::find()?.esp)?;
+    let mut esp = File::options().read(true).write(true).open(partitions::find()?.esp)?;
     let all = kernels::list(&mut esp)?;
     let name =
         next(all.iter().map(|kernel| kernel.name)).ok_or("a version on trial needs the boot loader")?;

@@ -5,11 +5,11 @@
 //! change, so every interruption leaves a system that boots.
 
 mod blocks;
-mod disk;
 mod failure;
 mod kernels;
 pub mod kexec;
 mod offer;
+mod partitions;
 mod record;
 pub(crate) mod replica;
 mod secure_boot;
@@ -27,7 +27,7 @@ use node_common::files::FileError;
 use node_common::notify::Notifier;
 use node_common::upgrade::SOCKET;
 
-use crate::socket;
+use node_common::socket;
 use updater::Updater;
 
 /// Runs until an error.

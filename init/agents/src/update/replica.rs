@@ -16,8 +16,8 @@ use node_sys::{block, host};
 
 use super::kernels::{self, Kernel};
 use crate::install::{BootFiles, check_slot, step, write_boot_files, write_slot};
-use crate::storage::system_disks::{SystemDisks, Task};
-use crate::storage::{find_partition, mirror, observe};
+use disk::system_disks::{SystemDisks, Task};
+use disk::{find_partition, mirror, observe};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -76,7 +76,8 @@ impl Side {
                     present.iter().any(|it| {
                         it.name == name
                             && it.name.state != KernelState::New
-                            && (it.root == kernel.root || !has(&slot, &it.root))
+                            // Images from the same lock file have the same generation.
+                            && (it.root == kernel.root || !has(&slot, &it.root) && name.generation != kernel.name.generation)
                     })
                 };
                 kernels::rename(&mut self.esp, |name| stays(name).then_some(name.state))?;
@@ -162,6 +163,32 @@ pub(crate) fn catch_up(source: &Path, stale: &Path) -> Outcome<bool> {
     Side::open(stale)?.take(&mut from, std::slice::from_ref(good)).map(|()| true)
 }
 
+/// Whether the running system is one that the disk keeps. True for a disk without a system.
+pub(crate) fn has_passed_trial(disk: &Path) -> bool {
+    let is_kept = || -> Outcome<bool> {
+        if disks::partition(&observe::sysfs(disk), ESP.name)?.is_none() {
+            return Ok(true);
+        }
+        let booted = observe::booted_disk()?;
+        let (all, running) = (Side::open(booted.as_deref().unwrap_or(disk))?.kernels()?, running_root()?);
+        Ok(all.is_empty() || all.iter().any(|it| it.root == running && it.name.state == KernelState::Good))
+    };
+    is_kept().unwrap_or(false)
+}
+
+/// Whether all systems on the disk have older packages than this date.
+pub(crate) fn is_older(disk: &Path, built: u64) -> bool {
+    Side::open(disk)
+        .and_then(|mut side| side.kernels())
+        .is_ok_and(|all| all.iter().all(|it| it.built < built))
+}
+
+/// Makes firmware ignore a disk, until it gets a system again.
+pub(crate) fn make_unbootable(disk: &Path) -> Outcome<()> {
+    let mut esp = Side::open(disk)?.esp;
+    Ok(disks::write_at(&mut esp, 0, &[0; 512]).and_then(|()| esp.sync_all())?)
+}
+
 /// After a change on the disk that the machine has booted from. An error becomes an alarm, and stops no upgrade.
 pub(super) fn follow() {
     for_each_copy(&mut |from, to, _| {
@@ -190,7 +217,7 @@ pub(crate) fn complete(mut announce: impl FnMut(&Path, usize)) {
 
 fn for_each_copy(work: &mut dyn FnMut(&mut Side, &mut Side, usize) -> Outcome<()>) {
     let Some(disks) =
-        SystemDisks::load().ok().filter(|it| it.record.as_ref().is_some_and(|it| it.mirror.is_some()))
+        SystemDisks::load().ok().filter(|it| it.record.as_ref().is_some_and(|it| it.is_mirrored()))
     else {
         return;
     };

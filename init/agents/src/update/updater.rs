@@ -22,10 +22,10 @@ use node_sys::uncached::Uncached;
 use trust::envelope;
 
 use super::blocks::{Contents, Plan};
-use super::disk::{self, Partitions};
 use super::failure;
 use super::kernels::{self, Kernel};
 use super::offer::{self, Machine};
+use super::partitions::{self, Partitions};
 use super::record::{Failure, Record};
 use super::replica;
 use super::trial::{Trial, Verdict};
@@ -33,7 +33,9 @@ use super::write::{Target, write};
 use crate::config::{self, trusted_keys};
 use crate::health;
 use crate::install::{check_slot, step};
-use crate::storage::encryption::tpm;
+use disk::encryption::tpm;
+use disk::layout::Version;
+use disk::system_disks::SystemDisks;
 
 const POLL: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(30);
@@ -101,7 +103,7 @@ fn situation(running: KernelState, other: Option<KernelState>) -> Situation {
 
 impl System {
     fn find() -> Outcome<Self> {
-        let partitions = disk::find()?;
+        let partitions = partitions::find()?;
         let image = Image::load(Path::new(paths::IMAGE)).map_err(|error| error.to_string())?;
         let command_line = fs::read_to_string("/proc/cmdline").map_err(doing("reading /proc/cmdline"))?;
         let root = cmdline::root(&command_line).map_err(|error| error.to_string())?;
@@ -144,13 +146,15 @@ impl System {
     fn admit_other(&self) -> Outcome<()> {
         let Some(other) = self.kernels()?.other else { return Ok(()) };
         // It would write to one half of a mirror.
-        if config::early::load().is_some() && !schema::refused_by(other.reader, &config::stored()?).is_empty()
+        if disk::early_config::load().is_some()
+            && !schema::refused_by(other.reader, &config::stored()?).is_empty()
         {
             return Err(format!(
                 "version {} is too old for this machine's encrypted or mirrored disks",
                 other.version
             ));
         }
+        opens_disks(&other)?;
         if !tpm::is_in_use() {
             return Ok(());
         }
@@ -185,6 +189,17 @@ impl System {
             reason,
             log: failure.map(|failure| failure.log.clone()).unwrap_or_default(),
         }
+    }
+}
+
+fn opens_disks(kernel: &Kernel) -> Outcome<()> {
+    let record = SystemDisks::load().map_err(|error| error.to_string())?.record;
+    match kernel.reads_second_layout || record.is_none_or(|record| record.version == Version::First) {
+        true => Ok(()),
+        false => Err(format!(
+            "version {} is too old for this machine's encrypted or mirrored disks",
+            kernel.version
+        )),
     }
 }
 
@@ -252,7 +267,8 @@ impl Updater {
         offer::check(&header, &machine).map_err(|refusal| refusal.to_string())?;
         let index = header.read_index(update).map_err(|error| error.to_string())?;
 
-        let Partitions { running: slot, other, esp } = &system.partitions;
+        let (Partitions { running: slot, esp, .. }, other) =
+            (&system.partitions, &system.partitions.other()?);
         let kernel = kernels::read(&mut System::open(esp)?, &running).map_err(doing("reading the kernel"))?;
         // Cached, these blocks would displace the files of running services.
         let open = |path: &Path| Uncached::open(path).map_err(doing(&format!("opening {}", path.display())));
@@ -273,7 +289,8 @@ impl Updater {
         let (system, mut offer) = self.begin()?;
         let Offer { header, plan } = offer.take().ok_or("no update was offered: try again")?;
         let Kernels { running, .. } = system.kernels()?;
-        let Partitions { running: slot, other, esp } = &system.partitions;
+        let (Partitions { running: slot, esp, .. }, other) =
+            (&system.partitions, &system.partitions.other()?);
         let (mut other_device, mut esp_device) = (System::open(other)?, System::open(esp)?);
         let kernel = kernels::read(&mut esp_device, &running).map_err(doing("reading the kernel"))?;
         let contents = Contents::new(&plan, open_slot(slot)?, &kernel, open_slot(other)?, received);
@@ -344,7 +361,9 @@ impl Updater {
                 settings.join(", ")
             ));
         }
-        let open = || Uncached::open(&system.partitions.other).map_err(step("opening the slot"));
+        opens_disks(&old)?;
+        let slot = system.partitions.other()?;
+        let open = || Uncached::open(&slot).map_err(step("opening the slot"));
         check_slot(open, &old.root, &mut |_| ()).map_err(doing("checking the earlier version"))?;
         Ok(Upgrade { update: Some(name(&old)), ..self.status() })
     }
@@ -394,9 +413,13 @@ impl Updater {
         loop {
             // PID 1 does not answer while it recovers from a crash.
             let services = health::services().unwrap_or_default();
-            let check_node = || match Record::load().ok().and_then(|record| record.ready_node) {
-                Some(name) => health::check_node(&name, &services),
-                None => Ok(()),
+            let check_node = || {
+                // A load balancer has no service that waits for its data.
+                if let Some(problem) = SystemDisks::load().map_err(|error| error.to_string())?.lacks_data() {
+                    return Err(problem.to_owned());
+                }
+                let name = Record::load().ok().and_then(|record| record.ready_node);
+                name.map_or(Ok(()), |name| health::check_node(&name, &services))
             };
             let readings: Vec<_> = services.iter().map(health::reading).collect();
             let verdict = trial.judge(health::uptime(), &readings, check_node);

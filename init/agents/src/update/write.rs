@@ -7,7 +7,7 @@ use image_format::update::Header;
 
 use super::kernels;
 use crate::install::{check_slot, step, write_slot};
-use crate::storage::partition::Disk;
+use node_common::disks::Disk;
 
 /// A partition, and a way to read it without the page cache.
 pub(super) struct Target<'a, D, R> {
@@ -63,7 +63,7 @@ mod tests {
     use image_format::{Digest, bios, esp, uki};
 
     use super::*;
-    use crate::storage::power_cuts::{self, Recorder};
+    use power_cuts::Recorder;
 
     /// A small disk with the boot partition, two slots, and a last sector that shows what was reported as complete.
     const ESP: (u64, u64) = (1 << 20, 36 << 20);

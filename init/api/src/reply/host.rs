@@ -49,6 +49,47 @@ wire! {
 
     pub struct Disks {
         pub disks: Vec<Disk>,
+        #[serde(flatten)]
+        pub layers: DiskLayers,
+    }
+
+    #[derive(Default)]
+    pub struct DiskLayers {
+        /// Absent without a mirror, and for one of 0.3.0
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub mirror: Option<MirrorHealth>,
+        /// Absent with plain disks, and on machines with an older version
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub encryption: Option<EncryptionState>,
+    }
+
+    pub struct MirrorHealth {
+        /// Those that were in the mirror at boot
+        pub disks: Vec<MirrorDisk>,
+        /// Two disks have all data
+        pub is_whole: bool,
+        /// Found by the last scrub in this boot. An upper bound
+        pub mismatched_bytes: u64,
+    }
+
+    pub struct MirrorDisk {
+        /// Device name without /dev
+        pub name: String,
+        pub has_failed: bool,
+        /// At least this many reads have failed. The mirror repairs such sectors from the other disk
+        pub read_errors: u64,
+    }
+
+    pub struct EncryptionState {
+        /// The public recovery key that opens all mounted volumes. Absent while their headers are being written
+        pub recovery_key: Option<String>,
+    }
+
+    pub struct Adoption {
+        /// Such as `etcd`
+        pub volume: String,
+        /// If present, nothing has changed yet: open this with the recovery key, and repeat the request with the secret
+        pub sealed_secret: Option<String>,
     }
 
     #[derive(Eq)]

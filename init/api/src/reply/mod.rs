@@ -21,7 +21,10 @@ pub use config::{Certificate, Certificates, Config, ConfigChange, ConfigTrial, T
 pub use error::{ErrorCode, ErrorReply};
 pub use etcd::{Etcd, EtcdMember, EtcdSnapshot};
 pub use event::Event;
-pub use host::{Disk, DiskHealth, Disks, Mount, Mounts, Partition, Process, Processes};
+pub use host::{
+    Adoption, Disk, DiskHealth, DiskLayers, Disks, EncryptionState, MirrorDisk, MirrorHealth, Mount, Mounts,
+    Partition, Process, Processes,
+};
 pub use log::LogLine;
 pub use machine::{Alarm, Cpu, Memory, Pressure, ShutdownState, Stage, Status, Version};
 pub use members::{Applicant, Member, MemberState, Members};

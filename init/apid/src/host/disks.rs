@@ -1,7 +1,8 @@
 //! Disks and partitions from /sys/block.
 
 use node_api::reply::{Disk, Partition};
-use node_common::disk_requests::DiskContent;
+use node_api::request::WipeRequest;
+use node_common::disk_requests::{DiskContent, Identity};
 
 const SECTOR_BYTES: u64 = 512;
 
@@ -35,6 +36,10 @@ pub fn disk(
         read_bytes: moved(2),
         written_bytes: moved(6),
     })
+}
+
+pub fn identity(WipeRequest { name, size_bytes, model, serial }: WipeRequest) -> Identity {
+    Identity { name, bytes: size_bytes, serial: serial.unwrap_or_default(), model: model.unwrap_or_default() }
 }
 
 pub fn partition(name: &str, file: impl Fn(&str) -> Option<String>) -> Option<Partition> {

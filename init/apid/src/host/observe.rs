@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use machine_config::service::{Table, UnitId};
 use node_api::reply::{Cpu, Disk, DiskHealth, Link, Memory, Mount, Pressure, Process, Usage};
 use node_common::disk_requests;
+use node_common::disks::PARTITION_NAMES;
 
 use trust::pki::CertInfo;
 
@@ -47,6 +48,10 @@ impl Host {
     pub fn disk_health(&self) -> BTreeMap<String, DiskHealth> {
         let text = self.read(disk_requests::HEALTH.trim_start_matches('/'));
         text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+    }
+
+    pub fn disk_layers(&self) -> node_api::reply::DiskLayers {
+        serde_json::from_str(&self.text(disk_requests::LAYERS)).unwrap_or_default()
     }
 
     /// Sorted.
@@ -98,7 +103,9 @@ impl Host {
             let partitions = self.names(&directory).into_iter().filter_map(|part| {
                 let file = |file: &str| self.read(&format!("{directory}/{part}/{file}"));
                 file("partition")?;
-                disks::partition(&part, file)
+                let mut found = disks::partition(&part, file)?;
+                found.label = found.label.or_else(|| self.read(&format!("{PARTITION_NAMES}/{part}")));
+                Some(found)
             });
             let file = |file: &str| self.read(&format!("{directory}/{file}"));
             disks::disk(name, file, self.names(&format!("{directory}/holders")), partitions.collect())

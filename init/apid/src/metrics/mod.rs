@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use jiff::Timestamp;
-use node_api::reply::{BootMark, Config, Cpu, DiskHealth, Memory, Pressure, Service, State, Usage, Version};
+use node_api::reply::{
+    BootMark, Config, Cpu, DiskHealth, Memory, MirrorDisk, MirrorHealth, Pressure, Service, State, Usage,
+    Version,
+};
 
 use super::host::certificates::ExpiringCert;
 use super::logs::Counters;
@@ -22,6 +25,7 @@ pub struct Snapshot {
     pub memory: Memory,
     pub cpu: Option<Cpu>,
     pub disks: BTreeMap<String, DiskHealth>,
+    pub mirror: Option<MirrorHealth>,
     /// Empty while logd does not answer.
     pub logs: Vec<Counters>,
     pub certificates: Vec<ExpiringCert>,
@@ -36,6 +40,7 @@ pub fn render(snapshot: &Snapshot) -> String {
     machine(snapshot, &mut out);
     services(&snapshot.services, &mut out);
     disks(&snapshot.disks, &mut out);
+    snapshot.mirror.iter().for_each(|health| mirror(health, &mut out));
     logs(&snapshot.logs, &mut out);
     out.0
 }
@@ -154,6 +159,23 @@ fn disks(disks: &BTreeMap<String, DiskHealth>, out: &mut Text) {
     add("slipway_disk_wear_ratio", "Used part of an SSD's life.", |it| Some(float(it.wear_percent?) / 100.0));
     add("slipway_disk_errors", "Media errors, or bad sectors.", |it| it.errors.map(float));
     add("slipway_disk_temperature_celsius", "Temperature of a disk.", |it| it.celsius.map(float));
+}
+
+fn mirror(health: &MirrorHealth, out: &mut Text) {
+    let one = |value: f64| [(Vec::new(), value)];
+    out.add("slipway_mirror_whole", "Whether two disks have all data.", one(health.is_whole.into()));
+    let help = "Differences between the disks in the last scrub.";
+    out.add("slipway_mirror_mismatched_bytes", help, one(float(health.mismatched_bytes)));
+    let mut add = |name, help, value: fn(&MirrorDisk) -> f64| {
+        out.add(
+            name,
+            help,
+            health.disks.iter().map(|disk| (vec![("disk", disk.name.as_str())], value(disk))),
+        );
+    };
+    add("slipway_mirror_disk_failed", "Whether a disk has left the mirror.", |it| it.has_failed.into());
+    let help = "Failed reads of a disk in the mirror.";
+    add("slipway_mirror_disk_read_errors", help, |it| float(it.read_errors));
 }
 
 fn logs(counters: &[Counters], out: &mut Text) {

@@ -38,6 +38,11 @@ fn text() -> String {
             DiskHealth { failing: false, wear_percent: Some(3), errors: Some(0), celsius: Some(40) },
         )]
         .into(),
+        mirror: Some(MirrorHealth {
+            disks: vec![MirrorDisk { name: "sda".to_owned(), has_failed: true, read_errors: 8 }],
+            is_whole: false,
+            mismatched_bytes: 65_536,
+        }),
         version: Version {
             api: "v1".to_owned(),
             slipway: "0.1.0".to_owned(),
@@ -197,6 +202,10 @@ fn every_alert_fires_and_says_what_to_do() {
         one("slipway_service_degrades_node{instance=\"a\",service=\"kubelet\"}"),
         one("slipway_service_alarm{instance=\"a\",service=\"kubelet\"}"),
         one("slipway_service_alarm{instance=\"a\",service=\"etcd\"}"),
+        count("slipway_mirror_whole{instance=\"a\"}", "0x120"),
+        one("slipway_mirror_disk_failed{instance=\"a\",disk=\"sda\"}"),
+        one("slipway_mirror_disk_read_errors{instance=\"a\",disk=\"sda\"}"),
+        one("slipway_mirror_mismatched_bytes{instance=\"a\"}"),
         one("slipway_memory_available_bytes{instance=\"a\"}"),
         count("slipway_memory_size_bytes{instance=\"a\"}", "100x120"),
         one("slipway_certificate_needs_operator{instance=\"a\",certificate=\"api/tls\"}"),

@@ -3,6 +3,7 @@
 mod control;
 mod dhcp;
 mod disk;
+mod disk_formats;
 mod http;
 mod netboot;
 mod notify;
@@ -11,6 +12,7 @@ mod pipe;
 mod reply;
 mod request;
 mod spec;
+mod tang;
 
 #[derive(Debug)]
 pub struct Target {
@@ -28,7 +30,7 @@ macro_rules! targets {
     };
 }
 
-targets! { control dhcp disk http netboot notify overlay pipe reply request spec }
+targets! { control dhcp disk disk_formats http netboot notify overlay pipe reply request spec tang }
 
 #[cfg(test)]
 mod tests {
@@ -44,7 +46,7 @@ mod tests {
         for target in TARGETS {
             let seeds = (target.seeds)();
             assert!(!seeds.is_empty(), "{} has no seeds", target.name);
-            let files = fs::read_dir(corpus.join(target.name)).unwrap();
+            let files = fs::read_dir(corpus.join(target.name)).into_iter().flatten();
             let inputs = files.map(|file| fs::read(file.unwrap().path()).unwrap());
             seeds.into_iter().chain(inputs).for_each(|input| (target.run)(&input));
         }

@@ -221,7 +221,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         json(&event),
         json(&Processes { processes: vec![process] }),
         json(&Mounts { mounts: vec![mount] }),
-        json(&Disks { disks: vec![disk] }),
+        json(&Disks { disks: vec![disk], layers: Default::default() }),
         json(&network),
         json(&Boot { id: text(), began: text(), marks, services: boots, critical_chain: vec![text()] }),
         json(&config),

@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{StreamExt as _, stream};
 use jiff::Timestamp;
 use machine_config::link::Traffic;
+use machine_config::system::System;
 use machine_config::{MachineConfig, Part, PlainConfig};
 use node_api::Verb;
 use node_api::health::{STEADY_FOR, Streak};
@@ -105,7 +106,7 @@ impl Cluster<'_> {
     fn refuse_other_changes(&self, configs: &[MachineConfig]) -> Result<()> {
         let is_only_moved = |new: &MachineConfig| {
             self.current.get(&new.header.machine).is_some_and(|old| {
-                (&old.programs, &old.system, &old.cluster.kubernetes)
+                (&old.programs, &with_moved_tang(&old.system, &new.system), &old.cluster.kubernetes)
                     == (&new.programs, &new.system, &new.cluster.kubernetes)
             })
         };
@@ -220,6 +221,10 @@ impl Cluster<'_> {
         let task = fleet.progress.task("wait", "for all machines at their addresses", Amount::Unknown);
         let (started, mut streak) = (Instant::now(), Streak::default());
         let is_healthy = async || {
+            if fleet.recovery_key.is_some() {
+                let unlock = async |machine| drop(fleet.unlock(machine).await);
+                stream::iter(&fleet.target.machines).for_each_concurrent(MACHINES_AT_ONCE, unlock).await;
+            }
             let mut machines = fleet.observe(None).await?.into_iter();
             let problem =
                 machines.find_map(|it| Some(format!("{} is not healthy: {}", it.name, it.system.err()?)));
@@ -240,6 +245,16 @@ impl Cluster<'_> {
         // Each rollout begins with the Nodes that were left drained.
         fleet.roll_out(&Goal::Once(BTreeSet::new(), 1), async |_| Ok(()), &mut Report::default()).await
     }
+}
+
+/// A Tang server may move with the cluster. Machines know it by its thumbprint.
+fn with_moved_tang(old: &System, new: &System) -> System {
+    let mut moved = old.clone();
+    let wanted = new.disk_encryption.iter().flat_map(|ways| &ways.tang);
+    for (server, wanted) in moved.disk_encryption.iter_mut().flat_map(|ways| &mut ways.tang).zip(wanted) {
+        server.url = wanted.url.clone();
+    }
+    moved
 }
 
 /// Without its name, a member at another address would be lost to the others.
