@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use crate::{cli, wait};
@@ -88,14 +88,7 @@ impl Cluster {
     }
 
     pub fn wait_until_off(&self, machine: &str, timeout: Duration) -> Result<()> {
-        wait::until(&format!("{machine} is off"), timeout, || {
-            let status: Value = serde_json::from_str(&cli::run(["lab", "status", &self.lab, "--json"])?)
-                .context("reading slipway lab status")?;
-            let machines = status["machines"].as_array().context("the lab has no machines")?;
-            let own = machines.iter().find(|own| own["name"] == machine).context("it is not in the lab")?;
-            ensure!(own["power"]["power"] == "off", "{own}");
-            Ok(())
-        })
+        crate::lab_files::wait_until_off(&self.lab, machine, timeout)
     }
 
     /// Runs `slipway lab fault`, for example to `cut` a machine's link or to `--clear` its faults.

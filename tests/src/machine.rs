@@ -226,6 +226,10 @@ impl Machine<'_> {
         })
     }
 
+    pub fn wait_until_off(&self) -> Result<()> {
+        crate::lab_files::wait_until_off(&self.setup.lab, NAME, self.timeout)
+    }
+
     /// `slipway lab machine VERB`.
     pub fn order(&self, verb: &str) -> Result<()> {
         cli::run(["lab", "machine", verb, &format!("{}/{NAME}", self.setup.lab)]).map(|_| ())

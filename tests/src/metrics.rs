@@ -1,5 +1,7 @@
 //! Reads a machine's metrics as Prometheus does.
 
+use std::path::Path;
+
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
@@ -7,9 +9,13 @@ use crate::cli;
 use crate::cluster::Cluster;
 
 pub fn scrape(cluster: &Cluster, machine: &str) -> Result<String> {
-    let files = cluster.files();
+    scrape_in(cluster.lab(), &cluster.files(), machine)
+}
+
+/// `files` is the cluster's directory.
+pub fn scrape_in(lab: &str, files: &Path, machine: &str) -> Result<String> {
     let file = |name: &str| files.join("node-api").join(name).to_string_lossy().into_owned();
-    let status: Value = serde_json::from_str(&cli::run(["lab", "status", cluster.lab(), "--json"])?)
+    let status: Value = serde_json::from_str(&cli::run(["lab", "status", lab, "--json"])?)
         .context("reading slipway lab status")?;
     let forwards = status["forwards"].as_array().context("the lab forwards no ports")?;
     let name = format!("node-api/{machine}");

@@ -2,6 +2,8 @@
 //!
 //! The release is built from git's history, in `target/releases/`.
 
+mod disks;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -59,7 +61,7 @@ pub fn trials() -> Vec<Trial> {
         "earlier_releases::a_cluster_of_fa05ca76_upgrades_and_returns_with_running_pods",
         running_pods,
     );
-    RELEASES.map(trial).into_iter().chain([refusal, cluster]).collect()
+    RELEASES.map(trial).into_iter().chain([refusal, cluster]).chain(disks::trials()).collect()
 }
 
 /// The sources and the `slipway` program of the release.

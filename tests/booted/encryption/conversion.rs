@@ -15,9 +15,11 @@ use e2e::wait::{self, TIMEOUT};
 use e2e::{changes, postgres};
 use serde_json::json;
 
-use super::{reveals, secret_of};
+use super::{on_host, reveals, secret_of};
 
 const PLANTED: &str = "planted-7f3a9c41";
+/// cryptsetup opens a partition that is in use only without its header.
+const IN_USE: &str = "--shared --type plain --cipher aes-xts-plain64 --key-size 512 --offset 8192";
 
 pub fn test() -> Result<()> {
     let (tang, work) = (Tang::start()?, tempfile::tempdir()?);
@@ -58,13 +60,15 @@ pub fn test() -> Result<()> {
     ensure!(found()? == [false; 3]);
 
     let advice = client.text(&["disk", "keys", &text(system), "--output", &text(keys)])?;
-    let options = String::from_iter(advice.split("--key-file").take(1).flat_map(|it| it.lines().last()));
+    ensure!(advice.contains("cryptsetup open --readonly --key-file"), "{advice}");
     for (label, expected) in [("slipway-state", key.as_str()), ("slipway-data", "slipway-trimmed")] {
         let bytes =
             String::from_iter(fs::read(keys.join(label))?.iter().map(|byte| format!("\\x{byte:02x}")));
         on_host(cluster, &format!(
             "printf '{bytes}' > /proc/1/root/run/key
-             nsenter --all --target 1 {options} --shared --key-file /run/key /dev/disk/by-partlabel/{label} old-{label}
+             open='nsenter --all --target 1 cryptsetup open --key-file /run/key /dev/disk/by-partlabel/{label}'
+             $open --test-passphrase
+             $open old-{label} --readonly {IN_USE}
              grep -qzF -e '{expected}' /proc/1/root/dev/mapper/old-{label}"))?;
     }
     changes::describe(cluster, &plain)?;
@@ -72,12 +76,4 @@ pub fn test() -> Result<()> {
         changes::change(cluster, &["apply"]).is_err_and(|error| error.to_string().contains("cannot decrypt"))
     );
     Ok(())
-}
-
-fn on_host(cluster: &Cluster, script: &str) -> Result<String> {
-    let options = "run host --image=shell:1 --privileged --overrides={\"spec\":{\"hostPID\":true}} --command -- sleep 1d";
-    cluster.kubectl(&Vec::from_iter(options.split(' ')))?;
-    cluster.pod_ready("host", TIMEOUT)?;
-    let printed = cluster.kubectl(&["exec", "host", "--", "bash", "-ec", script])?;
-    cluster.kubectl(&["delete", "pod", "host", "--now"]).map(|_| printed)
 }

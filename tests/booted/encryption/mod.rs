@@ -1,14 +1,18 @@
 //! Encrypted disks.
 
 mod conversion;
+mod recovery;
 mod unlock;
+mod volumes;
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use e2e::cli::{self, text};
+use e2e::cluster::Cluster;
 use e2e::shared::alone;
+use e2e::wait::TIMEOUT;
 use libtest_mimic::Trial;
 
 pub fn trials() -> Vec<Trial> {
@@ -17,6 +21,13 @@ pub fn trials() -> Vec<Trial> {
         alone("encryption::tang_unlocks_after_power_cuts_an_outage_and_new_keys", unlock::tang),
         alone("encryption::a_late_config_never_lies_on_a_plain_disk", unlock::late_config),
         alone("encryption::a_cluster_converts_through_power_cuts_and_cryptsetup_opens_it", conversion::test),
+        alone("encryption::a_reflash_keeps_plain_and_encrypted_data", recovery::reflash),
+        alone("encryption::a_damaged_disk_stays_plain_answers_and_is_reset", recovery::damage),
+        alone("encryption::headers_follow_a_new_recovery_key_and_cannot_be_forged", recovery::headers),
+        alone(
+            "encryption::a_reinstalled_machine_adopts_its_volume_and_debian_opens_its_mirror",
+            volumes::test,
+        ),
         alone("encryption::a_member_of_a_pool_is_unlocked_by_its_name", unlock::member),
     ]
 }
@@ -36,4 +47,12 @@ fn reveals(disk: &Path, secret: &str) -> Result<bool> {
     let status = Command::new("grep").env("LC_ALL", "C").args(["-qzF", "-e", secret]).arg(disk).status()?;
     ensure!(matches!(status.code(), Some(0 | 1)), "grep ended with {status}");
     Ok(status.success())
+}
+
+fn on_host(cluster: &Cluster, script: &str) -> Result<String> {
+    let options = "run host --image=shell:1 --privileged --overrides={\"spec\":{\"hostPID\":true}} --command -- sleep 1d";
+    cluster.kubectl(&Vec::from_iter(options.split(' ')))?;
+    cluster.pod_ready("host", TIMEOUT)?;
+    let printed = cluster.kubectl(&["exec", "host", "--", "bash", "-ec", script])?;
+    cluster.kubectl(&["delete", "pod", "host", "--now"]).map(|_| printed)
 }

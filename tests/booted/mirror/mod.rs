@@ -1,5 +1,7 @@
 //! Two system disks. The serial of the stored config shows which one has won.
 
+mod losses;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
@@ -23,10 +25,12 @@ const REBUILDING: &str = "rebuilding the mirror";
 const WHOLE: &str = "the mirror is whole";
 
 pub fn trials() -> Vec<Trial> {
-    vec![
+    let mut trials = vec![
         alone("mirror::a_stale_disk_never_wins", stale),
         alone("mirror::an_encrypted_one_gets_a_new_disk_and_is_reset", replaced),
-    ]
+    ];
+    trials.extend(losses::trials());
+    trials
 }
 
 pub fn on_qemu() -> Vec<Trial> {
