@@ -52,7 +52,7 @@ pub struct Scene<'a> {
     pub attached: RefCell<Vec<&'static str>>,
     /// Where the console of the last action begins.
     mark: Cell<usize>,
-    /// Where the console begins whose writes must be found.
+    /// The offset in the console of the last reset. Later writes must survive.
     since_reset: Cell<usize>,
     /// The last file that was synced before that.
     synced: Cell<u64>,
@@ -209,7 +209,7 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Waits until the machine runs with all attached disks, and does what it asks for. Checks the data.
+    /// Waits until the machine runs with all attached disks, and wipes a rejected disk. Checks the data.
     pub fn settle(&self) -> Result<()> {
         self.wait_for(&[UP, "has run alone"]).and_then(|found| match found {
             0 => Ok(()),

@@ -91,7 +91,7 @@ pub(crate) enum NoDisk {
 pub(crate) fn choose<'a>(disks: &'a [Disk], booted: Option<&Path>, wanted: &Wanted<'_>) -> Choice<'a> {
     let with = |content: &Content| disks.iter().filter(|disk| disk.content == *content).collect::<Vec<_>>();
     let in_use = with(&Content::Slipway);
-    // Only then is it known whose disk it is.
+    // The owner of a disk is unknown until its table is restored.
     if let [disk, ..] = with(&Content::Reflashed)[..] {
         return Choice::Restore(disk);
     }

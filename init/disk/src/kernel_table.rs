@@ -16,7 +16,7 @@ use crate::{StorageError, device, observe};
 /// Other agents look at all partitions from time to time.
 const BUSY_FOR: Duration = Duration::from_secs(10);
 
-/// Partitions whose start changes must not be in use.
+/// A partition must be unused to get another start.
 pub(crate) fn update(path: &Path, disk: &File, table: &GPT) -> Result<(), StorageError> {
     let (sysfs, failed) = (&observe::sysfs(path), || device("changing the partitions of", path));
     let used = table.iter().filter(|(_, entry)| entry.is_used());

@@ -1,4 +1,4 @@
-//! What a machine with encrypted or mirrored disks knows before it can read STATE. Whoever has the disk can change it.
+//! The keys and settings that a machine needs before it can read STATE. The record is not signed, so a thief can forge it.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -38,7 +38,7 @@ pub struct Record {
     #[serde(default)]
     pub version: Version,
     pub raid: Option<Raid>,
-    /// While the partition table and the headers change: the disk whose data counts.
+    /// While the partition table and the headers change: the disk with the current data.
     pub headers_from: Option<Guid>,
     #[serde(default)]
     pub small_state_is_on_data: bool,

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use disk::encryption::tang::{is_advertisement, is_point};
 use serde_json::json;
 
-/// Of a key whose coordinates are `AA`, which is no point of the curve.
+/// Of a key with the coordinates `AA`, which are no point of the curve.
 const THUMBPRINT: &str = "tnn1QjHETXspchRLieJVzjzpKaBz8LvTRH0Jk08gcSg";
 
 pub(super) fn run(input: &[u8]) {
