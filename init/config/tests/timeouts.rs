@@ -8,11 +8,12 @@ use std::path::Path;
 use machine_config::service::{ServiceSpec, Table, layout};
 
 /// Services without a start timeout, and what they may wait for.
-const WITHOUT_TIMEOUT: [(&str, &str); 19] = [
+const WITHOUT_TIMEOUT: [(&str, &str); 21] = [
     ("clock", "a time server"),
     ("cluster", "the API server"),
     ("config", "a config disk"),
     ("devices", "slow disk controllers"),
+    ("early-network", "the service storage"),
     ("enrol", "an operator who approves the machine"),
     ("etcd", "a quorum"),
     ("etcd-volume", "a disk, or its repair"),
@@ -23,6 +24,7 @@ const WITHOUT_TIMEOUT: [(&str, &str); 19] = [
     ("node-volumes", "a disk, or its repair"),
     ("nvidia-cdi", "many GPUs"),
     ("storage", "a disk, or its repair"),
+    ("unlock", "the service storage"),
     ("wait-api", "the API server"),
     ("wait-etcd", "etcd"),
     ("wait-identity", "the signer of the kubelet's certificate"),
