@@ -5,13 +5,15 @@
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const DIRECTORIES: [&str; 2] = ["/state/writer", "/var/lib/writer"];
 /// The first files stay for ever. Later ones replace each other in as many places.
 const KEPT: u64 = 16;
+const BUSY: Duration = Duration::from_millis(2500);
 
 fn place(number: u64) -> u64 {
     if number <= KEPT { number } else { KEPT + 1 + number % KEPT }
@@ -44,6 +46,18 @@ fn write(directory: &Path, number: u64) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
+/// Keeps writes in flight while tests cut the power. Each boot takes another file, so it does not repair the last one.
+fn overwrite(found: u64) -> io::Result<()> {
+    let path = Path::new(DIRECTORIES[1]).join(format!("busy-{}", found % 7));
+    let (file, started) =
+        (File::options().write(true).create(true).truncate(false).open(path)?, Instant::now());
+    for round in (0..=u8::MAX).cycle().take_while(|_| started.elapsed() < BUSY) {
+        file.write_all_at(&vec![round; 4 << 20], 0)?;
+        file.sync_data()?;
+    }
+    Ok(())
+}
+
 fn say(text: &str) -> io::Result<()> {
     let socket = std::env::var("NOTIFY_SOCKET").map_err(io::Error::other)?;
     let address = socket
@@ -58,10 +72,12 @@ fn run() -> io::Result<()> {
     say(&format!("found {found}"))?;
     // Makes each boot scrub the mirror.
     fs::write("/var/lib/slipway-scrubbed", "0")?;
+    let mut busy = None;
     for number in found + 1.. {
         DIRECTORIES.iter().try_for_each(|directory| write(directory.as_ref(), number))?;
         if number % 10 == 0 {
             say(&format!("synced {number}"))?;
+            busy.get_or_insert_with(|| std::thread::spawn(move || overwrite(found)));
         }
         std::thread::sleep(Duration::from_millis(40));
     }

@@ -12,16 +12,24 @@ use tempfile::TempDir;
 
 #[derive(Debug)]
 pub struct Tang {
-    keys: TempDir,
+    keys: Arc<TempDir>,
     port: u16,
     pub is_away: Arc<AtomicBool>,
 }
 
 impl Tang {
     pub fn start() -> Result<Self> {
+        Self::with_keys(tempfile::tempdir()?.into())
+    }
+
+    /// The same server after a move.
+    pub fn at_another_port(&self) -> Result<Self> {
+        Self::with_keys(Arc::clone(&self.keys))
+    }
+
+    fn with_keys(keys: Arc<TempDir>) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let tang =
-            Self { keys: tempfile::tempdir()?, port: listener.local_addr()?.port(), is_away: Arc::default() };
+        let tang = Self { keys, port: listener.local_addr()?.port(), is_away: Arc::default() };
         let (keys, is_away) = (tang.keys.path().to_owned(), Arc::clone(&tang.is_away));
         thread::spawn(move || -> Result<()> {
             for client in listener.incoming().filter(|_| !is_away.load(Ordering::Relaxed)) {

@@ -114,6 +114,7 @@ fn open(disk: &Path, early: &mut Early) -> Result<[Lower; 2], StorageError> {
     close()?;
     let mut found = SystemDisks {
         paths: [Some(disk.to_owned()), None],
+        failed: Vec::new(),
         record: Record::load(disk)?,
         slot: observe::booted_slot()?,
         ..SystemDisks::load()?

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use gptman::GPT;
 use image_format::disk::{ALIGNMENT, DATA, STATE};
 use node_common::disks;
+use node_sys::block;
 use serde::{Deserialize, Serialize};
 
 use crate::partition::{Disk, PartitionError};
@@ -59,8 +60,11 @@ fn numbers(table: &GPT) -> Option<[u32; 2]> {
 
 /// Whether a disk can change between the layouts.
 pub(crate) fn is_changeable(path: &Path) -> bool {
-    let read = |(mut disk, _, sector_size): (File, u64, u64)| GPT::read_from(&mut disk, sector_size).ok();
-    prepare::open(path).ok().and_then(read).is_some_and(|table| numbers(&table).is_some())
+    let read = |mut disk: File| {
+        let sector_size = block::sector_size(&disk).ok()?;
+        GPT::read_from(&mut disk, sector_size.into()).ok()
+    };
+    File::open(path).ok().and_then(read).is_some_and(|table| numbers(&table).is_some())
 }
 
 /// Moves the border between STATE and DATA.

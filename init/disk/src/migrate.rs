@@ -47,7 +47,7 @@ fn is_due(record: &Record, facts: Facts) -> bool {
 }
 
 /// Whether the disks have layers in the formats of 0.3.0, and can migrate.
-pub(crate) fn is_pending(disks: &SystemDisks) -> bool {
+fn is_pending(disks: &SystemDisks) -> bool {
     disks.record.as_ref().is_some_and(|it| it.version == Version::First && it.has_layers())
         && disks.paths().all(layout::is_changeable)
 }
@@ -185,10 +185,12 @@ pub(crate) fn restore_state(state: &Path, data: &Lower) -> Result<(), StorageErr
 /// The copy has the machine's secrets, and a reset does not overwrite DATA.
 pub(crate) fn remove_copy() -> Result<(), StorageError> {
     let copy = &Path::new(DATA.target).join(COPY);
-    if let Ok(mut file) = File::options().write(true).open(copy) {
-        let length = file.metadata().map_err(device("reading", copy))?.len();
-        wipe::zero(&mut file, 0..length).and_then(|()| file.sync_all()).map_err(device("clearing", copy))?;
-    }
+    let mut file = match File::options().write(true).open(copy) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        file => file.map_err(device("opening", copy))?,
+    };
+    let length = file.metadata().map_err(device("reading", copy))?.len();
+    wipe::zero(&mut file, 0..length).and_then(|()| file.sync_all()).map_err(device("clearing", copy))?;
     Ok(files::remove(copy).map(drop)?)
 }
 

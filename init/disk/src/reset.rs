@@ -20,8 +20,8 @@ use super::partition::{self, Disk, write_at};
 use super::record::{self, Record};
 use super::system_disks::SystemDisks;
 use super::{
-    StorageError, device, disk_guid, find_partition, format, layers, migrate, mirror, observe, own_disk,
-    prepare, volume, wipe,
+    StorageError, device, disk_guid, find_partition, format, layers, mirror, observe, own_disk, prepare,
+    volume, wipe,
 };
 
 /// Writes the order. The next boot carries it out.
@@ -36,12 +36,13 @@ pub(crate) fn order(reset: Reset) -> Result<(), StorageError> {
         return Err(StorageError::Reset(format!("--keep-data does not work, because {problem}")));
     }
     if disks.record.as_ref().is_some_and(|it| it.keys.is_some())
-        && migrate::is_pending(&disks)
-        && own_disk::has_any()
+        && let Some(path) = own_disk::without_header()?
     {
-        return Err(StorageError::Reset(
-            "its encrypted volumes have no LUKS2 headers yet, and nothing could open them afterwards: reboot it first".to_owned(),
-        ));
+        return Err(StorageError::Reset(format!(
+            "the volume on {} is encrypted and has no LUKS2 header, so a reset would destroy its only key: reboot the \
+             machine to write the header, or detach that disk to give up its data",
+            path.display()
+        )));
     }
     disks.paths().try_for_each(|path| order_on(path, reset))
 }

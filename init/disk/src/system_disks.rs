@@ -21,6 +21,8 @@ const PATH: &str = "/run/slipway/storage/disks.json";
 pub struct SystemDisks {
     /// In the order of the mirror's members, without failed ones.
     pub paths: [Option<PathBuf>; 2],
+    /// The members that have failed in this boot.
+    pub failed: Vec<PathBuf>,
     pub record: Option<Record>,
     /// The partition in which the initramfs has found the system.
     pub slot: Option<PathBuf>,

@@ -19,6 +19,7 @@ pub fn trials() -> Vec<Trial> {
     vec![
         alone("encryption::an_operator_unlocks_over_a_bond_and_upgrades_do_it_themselves", unlock::operator),
         alone("encryption::tang_unlocks_after_power_cuts_an_outage_and_new_keys", unlock::tang),
+        alone("encryption::a_move_follows_tang_and_unlocks_without_it", unlock::moves),
         alone("encryption::a_late_config_never_lies_on_a_plain_disk", unlock::late_config),
         alone("encryption::a_cluster_converts_through_power_cuts_and_cryptsetup_opens_it", conversion::test),
         alone("encryption::a_reflash_keeps_plain_and_encrypted_data", recovery::reflash),

@@ -91,6 +91,9 @@ pub fn headers() -> Result<()> {
     ensure!(opens(old).is_err_and(|error| error.to_string().contains("another key")));
 
     scene.stop()?;
+    let unconfirmed = cli::run(["cluster", "rotate", "disk-recovery", &text(cluster)]);
+    ensure!(unconfirmed.is_err_and(|error| error.to_string().contains("lb1")), "a machine was off");
+
     fs::write(setup.path("passphrase"), "forged")?;
     let options = "luksFormat --batch-mode --pbkdf=pbkdf2 --pbkdf-force-iterations=1000 --offset=8192 --cipher=aes-cbc-plain";
     cryptsetup(

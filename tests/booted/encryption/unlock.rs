@@ -18,7 +18,7 @@ use e2e::machine::Setup;
 use e2e::nodes::rebooted;
 use e2e::tang::Tang;
 use e2e::wait::TIMEOUT;
-use e2e::{pools, site_tools, versions};
+use e2e::{changes, pools, site_tools, versions};
 use image_format::disk::{self, MARKER_AT, STATE};
 
 use super::{reveals, secret_of};
@@ -100,7 +100,38 @@ pub fn tang() -> Result<()> {
     run(&setup, &["unlock", "--yes"])?;
     status(client, "the next boot may be locked")?;
     causes(machine, "problem: the config disk", || apply(&setup, &setting, &tang.setting()?))?;
+    restart(machine, "unlocked by a Tang server", || Ok(()))?;
+
+    // Machines of User-mode Linux have no TPM.
+    status(client, "the config disk has secrets")?;
+    apply(&setup, &tang.setting()?, "tpm = true")?;
+    status(client, "Tang still unlocks the disks, until the new method has worked")?;
     restart(machine, "unlocked by a Tang server", || Ok(()))
+}
+
+pub fn moves() -> Result<()> {
+    let (tang, moved) = Tang::start().and_then(|tang| Ok((tang.at_another_port()?, tang)))?;
+    let single = include_str!("../../../profiles/examples/single.toml").replace("metrics-server", "#");
+    let (old, new, publish) = (tang.setting()?, moved.setting()?, [tang.option(), moved.option()]);
+    let cluster =
+        &Cluster::boot_with(&encrypted(&single, &old), &["--driver=uml", &publish[0], &publish[1]])?;
+    let go = |edits: &[(&str, &str)]| {
+        let description = fs::read_to_string(cluster.files().join("cluster.toml"))?;
+        changes::describe(
+            cluster,
+            &edits.iter().fold(description, |text, (from, to)| text.replace(from, to)),
+        )?;
+        let before = cluster.console("s1")?.len();
+        changes::change(cluster, &["move", "--reboot", "--yes"])?;
+        anyhow::Ok(cluster.console("s1")?.split_off(before))
+    };
+    tang.is_away.store(true, Ordering::Relaxed);
+    let console = go(&[("10.77.0.10", "10.77.0.20"), (&old, &new)])?;
+    ensure!(console.contains("unlocked by a Tang server"), "{console}");
+    moved.is_away.store(true, Ordering::Relaxed);
+    let console = go(&[("10.77.0.20", "10.77.0.30")])?;
+    ensure!(console.contains("unlocked by an operator"), "{console}");
+    Ok(())
 }
 
 pub fn late_config() -> Result<()> {

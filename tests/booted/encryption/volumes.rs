@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Result, ensure};
 use e2e::api::Client;
-use e2e::cli::text;
+use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
 use e2e::commands::status;
 use e2e::descriptions::encrypted;
@@ -37,6 +37,12 @@ pub fn test() -> Result<()> {
         ensure!(client.reply("s1", &["disks"])?["mirror"]["is_whole"] == true);
         Ok(())
     })?;
+
+    on_host(cluster, "printf '%458752s' '' > /proc/1/root/dev/ubdd1")?;
+    let reset = client.text(&["reset", "s1", "--force", "--yes"]);
+    ensure!(reset.as_ref().is_err_and(|error| error.to_string().contains("no LUKS2 header")), "{reset:?}");
+    // The agent writes the header again, and a rotation waits for that.
+    cli::run(["cluster", "rotate", "disk-recovery", &text(&cluster.files())])?;
 
     cluster.power("kill", "s1")?;
     fs::rename(second, old)?;

@@ -80,7 +80,12 @@ fn bad_sectors() -> Result<()> {
         ensure!(metrics.contains(sample), "{metrics}");
     }
 
-    scene.stop().and_then(|()| damage_sector(a, unused)).and_then(|()| blank(b, 3))?;
+    scene.stop().and_then(|()| damage_sector(a, unused)).and_then(|()| damage_sector(b, unused))?;
+    scene.start()?;
+    let outcome = scene.wait_for(&["has stopped before the end", "scrubbed the mirror"])?;
+    ensure!(outcome == 0, "a scrub has succeeded although neither disk has one of the sectors");
+
+    scene.stop().and_then(|()| blank(b, 3))?;
     scene.start()?;
     scene.wait_for(&["the rebuild has stopped, because /dev/ubda has unreadable sectors"])?;
     status(client, "the rebuild has stopped")

@@ -67,8 +67,9 @@ fn state(setup: &Setup) -> Result<Value> {
     ]))
 }
 
+/// The rebuild may be over when the system is copied, so the cuts in it come first.
 fn cut_rebuilds(machine: &Machine<'_>) -> Result<()> {
-    for line in ["copying the system", REBUILDING, REBUILDING] {
+    for line in [REBUILDING, REBUILDING, "copying the system"] {
         restart(machine, line, || Ok(()))?;
     }
     restart(machine, WHOLE, || Ok(()))

@@ -99,7 +99,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
 fn takeover(machine: &str, disk: &Disk) -> String {
     let holds = disk.holds.as_deref().unwrap_or_default();
     format!(
-        "{machine} takes over {}, which holds {holds}. Its services then start with that data.",
+        "{machine} takes over {}, which holds {holds}. Its services then start with that data. If the \
+         machine has `disk-encryption`, it encrypts a plain volume in place.",
         disk.name
     )
 }

@@ -17,6 +17,8 @@ use crate::wait;
 /// The API server looks for new keys once a minute. Writing all Secrets again takes longer in large clusters.
 const TIMEOUT: Duration = Duration::from_secs(900);
 
+const REPORTS_WITHIN: Duration = Duration::from_secs(20);
+
 /// Kubelets replace the tokens of pods after 24 hours at the latest, even if they last longer.
 const TOKEN_LIFETIME: SignedDuration = SignedDuration::from_hours(25);
 
@@ -73,32 +75,37 @@ impl Cluster<'_> {
         self.apply(configs).await?;
         let key = self.secrets.disk_recovery().map(|key| String::from(key.public()));
         let answering = self.answering().await?;
-        let silent = self
-            .target()?
-            .machines
-            .into_iter()
-            .filter(|it| !answering.iter().any(|name| name.as_str() == it.name));
-        for machine in silent {
-            self.around
-                .progress
-                .note(&format!("{} does not answer, and has not confirmed the new key", machine.name));
-        }
+        // A lab may run only some of the machines.
+        let machines = self.target()?.machines.into_iter().filter(|it| it.address.is_ok()).map(|it| it.name);
+        let silent = machines.filter(|name| !answering.iter().any(|it| it.as_str() == name));
+        let mut unconfirmed = Vec::from_iter(silent.map(|name| format!("{name} does not answer")));
+        self.around.progress.note("back up secrets.toml: earlier copies lack the new key");
         for machine in answering {
-            wait_until(&format!("the disks of {machine} have the new recovery key"), async || {
+            let encryption = async || {
                 let disks: Disks = self.ask(&machine, &ApiRequest::new(Verb::Disks)).await?;
-                let Some(encryption) = disks.layers.encryption else {
-                    self.around.progress.note(&format!(
-                        "{machine} cannot confirm the new key: its disks are plain, or its version is old"
-                    ));
-                    return Ok(());
-                };
-                ensure!(encryption.recovery_key == key, "slipway status shows the reason");
-                self.around.progress.note(&format!("the disks of {machine} have the new recovery key"));
+                disks
+                    .layers
+                    .encryption
+                    .context("its disks are plain, or its version is too old to confirm it")
+            };
+            // A machine reports its encryption a few seconds after the boot.
+            if let Err(error) = wait::until(REPORTS_WITHIN, async || encryption().await.map(drop)).await {
+                unconfirmed.push(format!("{machine}: {error:#}"));
+                continue;
+            }
+            let condition = format!("the disks of {machine} have the new recovery key");
+            wait_until(&condition, async || {
+                ensure!(encryption().await?.recovery_key == key, "slipway status shows the reason");
                 Ok(())
             })
             .await?;
+            self.around.progress.note(&condition);
         }
-        self.around.progress.note("back up secrets.toml: earlier copies lack the new key");
+        ensure!(
+            unconfirmed.is_empty(),
+            "the old key may still open some disks ({}): run the command again when these machines are ready",
+            unconfirmed.join("; ")
+        );
         Ok(())
     }
 

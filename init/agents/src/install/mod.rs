@@ -103,18 +103,13 @@ fn on_disk(disk: &Path) -> Result<(), InstallError> {
     let mut notifier = Notifier::from_environment();
     let node = disks::node(disk);
     let built = Image::load(Path::new(paths::IMAGE))?.generation();
-    if install
+    let replaces = install
         && source.join(medium::SLOT).exists()
         && bootable == Some(true)
-        && replica::is_older(&node, built)
-    {
+        && replica::is_older(&node, built);
+    if replaces {
         notifier.status(&format!("replacing the older system on {}", node.display()));
-        // The other disk of a mirror then gets the new boot loader, too.
-        for disk in SystemDisks::load()?.paths() {
-            replica::make_unbootable(disk).map_err(|error| {
-                step(format!("writing to {}", disk.display()))(io::Error::other(error.to_string()))
-            })?;
-        }
+        make_unbootable(&node)?;
         bootable = Some(false);
     }
     if bootable == Some(true) {
@@ -144,6 +139,10 @@ fn on_disk(disk: &Path) -> Result<(), InstallError> {
                     .unwrap_or_else(|error| tracing::warn!(error, "the next boot may be locked"));
             }
             install_to(&node, &partition(SLOT_A.name)?, &partition(ESP.name)?, source, &mut notifier)?;
+            if replaces {
+                // The other disk of a mirror could boot until now. This makes it get the new boot loader, too.
+                SystemDisks::load()?.paths().filter(|disk| *disk != node).try_for_each(make_unbootable)?;
+            }
             match added {
                 Ok(()) => notifier.status(&format!(
                     "installed on {}: the medium can be removed, the next boot is from the disk",
@@ -158,6 +157,11 @@ fn on_disk(disk: &Path) -> Result<(), InstallError> {
         }
     }
     Ok(())
+}
+
+fn make_unbootable(disk: &Path) -> Result<(), InstallError> {
+    let failed = step(format!("writing to {}", disk.display()));
+    replica::make_unbootable(disk).map_err(|error| failed(io::Error::other(error.to_string())))
 }
 
 /// Whether the machine's firmware can start the disk. Earlier versions installed no boot loader for BIOS.

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use machine_config::PlainConfig;
+use machine_config::volumes::VolumeName;
 use node_api::reply::{DiskLayers, EncryptionState};
 use node_common::disk_requests::LAYERS;
 use node_common::notify::Notifier;
 use node_common::{files, paths};
 
-use crate::encryption::luks::Header;
+use crate::encryption::luks::{self, Header};
 use crate::system_disks::{SystemDisks, Task};
 use crate::{Host, StorageError, early_config, encryption, layers, migrate, mirror};
 
@@ -94,7 +95,12 @@ impl Watcher {
             Some(format!("{label} has no current LUKS2 header: {}", header.renew(label, config).err()?))
         }));
         self.of_keys = encryption::renew(config)?;
-        self.recovery_key = config.disk_recovery.clone().filter(|_| failed.is_empty());
+        // The header of a volume that is not mounted still has an earlier key.
+        let volumes = VolumeName::ALL.into_iter().filter(|name| config.volumes.get(*name).is_some());
+        let is_one_missing = volumes
+            .map(VolumeName::label)
+            .any(|label| luks::was_written(label) && !self.checked.1.contains_key(label));
+        self.recovery_key = config.disk_recovery.clone().filter(|_| failed.is_empty() && !is_one_missing);
         self.of_keys.extend(failed);
         self.next_check =
             Some(Instant::now() + if self.of_keys.is_empty() { CHECK_KEYS } else { RETRY_KEYS });

@@ -47,6 +47,11 @@ pub(crate) fn register(
     SystemDisks::change(|disks| drop(disks.headers.insert(volume.label.to_owned(), header)))
 }
 
+/// Whether the machine has ever written a header for this volume.
+pub(crate) fn was_written(label: &str) -> bool {
+    Path::new(DIGESTS).join(label).exists()
+}
+
 /// The secret in the header, sealed for the recovery key.
 pub(crate) fn wrapped_secret(lower: &Lower) -> Result<Option<Wrapped>, StorageError> {
     Ok(Wrapped::in_luks_header(&read(&lower.device)?))

@@ -122,18 +122,21 @@ pub(super) fn renew(all: &mut Vec<Sealed>) -> Result<(), String> {
     let now = Pcrs::read()?;
     // The installation has sealed for the boot from the disk.
     let is_installed = is_network_boot() && !all.is_empty();
-    if !is_installed && all.iter().all(|sealed| sealed.pcrs != now) {
-        if came_by_kexec() {
-            return Err(
-                "the TPM gets its key only after a boot by the firmware: run slipway reboot --firmware"
-                    .to_owned(),
-            );
-        }
+    if !is_installed && needs_seal(all, &now, came_by_kexec())? {
         let new = now.seal()?;
         all.retain(|old| old.pcrs.secure_boot == new.pcrs.secure_boot && old.pcrs.system != new.pcrs.system);
         all.push(new);
     }
     Ok(())
+}
+
+fn needs_seal(all: &[Sealed], now: &Pcrs, came_by_kexec: bool) -> Result<bool, &'static str> {
+    match all.iter().all(|sealed| sealed.pcrs != *now) {
+        true if came_by_kexec => {
+            Err("the TPM gets its key only after a boot by the firmware: run slipway reboot --firmware")
+        }
+        is_new => Ok(is_new),
+    }
 }
 
 pub fn is_in_use() -> bool {
@@ -170,6 +173,14 @@ fn run(arguments: &[&str]) -> Result<Vec<u8>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nothing_is_sealed_for_the_system_that_ran_before_kexec() {
+        let now = Pcrs { secure_boot: "7".into(), system: "11".into(), arguments: "12".into() };
+        assert_eq!(needs_seal(&[], &now, false), Ok(true));
+        assert!(needs_seal(&[], &now, true).unwrap_err().contains("reboot --firmware"));
+        assert_eq!(needs_seal(&[Sealed { pcrs: now.clone(), object: String::new() }], &now, true), Ok(false));
+    }
 
     #[test]
     fn the_tpm_gets_several_attempts_and_no_more() {

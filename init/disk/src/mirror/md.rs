@@ -225,6 +225,11 @@ pub(super) fn fail(disk: &Path) -> Result<(), StorageError> {
     ARRAYS.into_iter().try_for_each(fail)
 }
 
+/// Whether the kernel neither rebuilds nor scrubs.
+pub(super) fn is_idle() -> bool {
+    ARRAYS.iter().all(|array| array.attribute("sync_action") == "idle")
+}
+
 pub(super) fn stop() -> Result<(), StorageError> {
     let mut running = ARRAYS.into_iter().filter(|it| !matches!(&*it.attribute("array_state"), "" | "clear"));
     running.try_for_each(|array| array.run("--stop", "", &[]))

@@ -7,6 +7,7 @@ mod md;
 mod partner;
 mod read_errors;
 mod root;
+mod scrub;
 mod superblock;
 mod watch;
 

@@ -1,37 +1,32 @@
 //! Watches a running mirror: failed disks, rebuilds and scrubs.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use node_api::reply::{MirrorDisk, MirrorHealth};
-use node_common::files;
 use node_common::notify::Notifier;
 
 use super::dm_raid;
-use super::md::{self, ARRAYS, Array};
+use super::md::{self, ARRAYS};
 use super::read_errors::ReadErrors;
+use super::scrub::{self, Scrub};
 use crate::StorageError;
-use crate::agent::period;
 use crate::system_disks::{SystemDisks, Task};
 
 /// A copy of a disk counts as stale if it is older than this.
 const COUNT_EVENTS: Duration = Duration::from_secs(10);
 /// The kernel needs a moment between the two arrays.
 const STALLED: Duration = Duration::from_secs(10);
-/// Has the month of the last scrub.
-const SCRUBBED: &str = "/var/lib/slipway-scrubbed";
-const MONTH: i64 = 30 * 24 * 3600;
 
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     counted: Option<Instant>,
     /// Since when a rebuild makes no attempt.
     idle_since: Option<Instant>,
-    is_scrubbing: bool,
+    scrub: Scrub,
     was_whole: bool,
     read_errors: ReadErrors,
-    /// Also those that have failed since.
-    seen: Vec<PathBuf>,
 }
 
 /// Returns false unless the other disk has all data.
@@ -52,7 +47,7 @@ pub(crate) fn drop_member(disks: &mut SystemDisks, role: usize) -> bool {
             return false;
         }
     }
-    disks.paths[role] = None;
+    disks.failed.extend(disks.paths[role].take());
     disks.problems.remove(&Task::CopySystem);
     disks.problems.insert(Task::Mirror, problem);
     true
@@ -98,10 +93,8 @@ impl Watch {
         disks: &mut SystemDisks,
         notifier: &mut Notifier,
     ) -> Result<(Option<MirrorHealth>, Vec<String>), StorageError> {
-        if self.seen.is_empty() {
-            self.seen = disks.paths().map(Path::to_owned).collect();
-        }
         drop_failed(disks)?;
+        let seen = BTreeSet::from_iter(disks.paths.iter().flatten().chain(&disks.failed).cloned());
         let has_system = !disks.problems.contains_key(&Task::CopySystem) && disks.paths().count() == 2;
         let Some(record) = disks.record.as_mut() else { return Ok((None, Vec::new())) };
         let is_wanted = record.config().is_none_or(|config| config.mirror.is_some());
@@ -118,8 +111,8 @@ impl Watch {
                 notifier.status("the mirror is whole");
             }
         }
-        let is_rebuilding = raid.joining.is_some() && self.seen.len() == 2;
-        self.read_errors.update(&Vec::from_iter(self.seen.iter().map(|disk| name(disk))));
+        let is_rebuilding = raid.joining.is_some() && seen.len() == 2;
+        self.read_errors.update(&Vec::from_iter(seen.iter().map(|disk| name(disk))));
         let source = disks.paths().find(|disk| self.read_errors.of(&name(disk)) > 0).map(unreadable_source);
         let is_source_at_fault = source.is_some() && is_rebuilding && disks.paths().count() == 1;
         disks.problems.extend(source.filter(|_| is_source_at_fault).map(|problem| (Task::Mirror, problem)));
@@ -133,14 +126,13 @@ impl Watch {
                 .max(ARRAYS.iter().map(|array| array.member(path).repaired).sum()),
         };
         let health = MirrorHealth {
-            disks: self.seen.iter().map(|path| disk_health(path)).collect(),
+            disks: seen.iter().map(|path| disk_health(path)).collect(),
             is_whole: is_equal,
-            mismatched_bytes: mismatched_bytes(),
+            mismatched_bytes: scrub::mismatched_bytes(),
         };
         problems.extend(findings(&health));
-        if let Err(error) = self.scrub(is_equal, notifier) {
-            problems.push(format!("scrubbing the mirror: {error}"));
-        }
+        let of_scrub = self.scrub.poll(is_equal, notifier);
+        problems.extend(of_scrub.unwrap_or_else(|error| Some(format!("scrubbing the mirror: {error}"))));
         Ok((Some(health), problems))
     }
 
@@ -148,7 +140,7 @@ impl Watch {
         if is_equal || disks.paths().count() < 2 {
             return None;
         }
-        self.idle_since = is_idle().then(|| self.idle_since.unwrap_or_else(Instant::now));
+        self.idle_since = md::is_idle().then(|| self.idle_since.unwrap_or_else(Instant::now));
         if let Some(source) = disks.paths().find(|path| has_data(path))
             && self.idle_since.is_some_and(|since| since.elapsed() > STALLED)
         {
@@ -162,36 +154,6 @@ impl Watch {
         let doing = if md::is_whole() { "resynchronised" } else { "rebuilt" };
         Some(format!("the mirror is being {doing}: {} %", percent.unwrap_or(0)))
     }
-
-    /// Reads both disks once a month. The kernel repairs unreadable sectors, and counts differences.
-    fn scrub(&mut self, is_equal: bool, notifier: &mut Notifier) -> Result<(), StorageError> {
-        self.is_scrubbing &= is_equal;
-        let Some(month) = period(MONTH)?.filter(|_| is_equal && is_idle()) else { return Ok(()) };
-        let (month, last) = (month.to_string(), files::read_text(SCRUBBED.as_ref(), 64).ok());
-        if std::mem::take(&mut self.is_scrubbing) {
-            notifier.status(&format!("scrubbed the mirror: {} bytes differ", mismatched_bytes()));
-        } else if last.is_some_and(|last| last.trim() != month) {
-            ARRAYS.iter().try_for_each(|array| array.set("sync_action", "check"))?;
-            self.is_scrubbing = true;
-            return Ok(());
-        }
-        Ok(files::replace(SCRUBBED.as_ref(), month.as_bytes(), 0o600).map(drop)?)
-    }
-}
-
-fn is_idle() -> bool {
-    ARRAYS.iter().all(|array| array.attribute("sync_action") == "idle")
-}
-
-fn mismatched_bytes() -> u64 {
-    let sectors = |array: &Array| {
-        array
-            .attribute("mismatch_cnt")
-            .parse::<u64>()
-            .ok()
-            .filter(|_| array.attribute("last_sync_action") == "check")
-    };
-    ARRAYS.iter().filter_map(sectors).sum::<u64>().saturating_mul(512)
 }
 
 fn findings(health: &MirrorHealth) -> impl Iterator<Item = String> {

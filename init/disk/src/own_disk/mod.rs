@@ -18,6 +18,7 @@ use trust::disk_secret::DiskSecret;
 
 pub(crate) use self::adopt::adopt;
 use self::choice::{Choice, Record, choose};
+use super::content::Content;
 use super::encryption::{self, convert, luks};
 use super::layout::{self, Version};
 use super::partition::{self, Layout};
@@ -190,9 +191,16 @@ pub(super) fn check_change(now: &Volumes, next: &Volumes) -> Result<(), String> 
     Ok(())
 }
 
-/// Whether the machine has formatted or adopted a volume.
-pub(super) fn has_any() -> bool {
-    VolumeName::ALL.into_iter().any(|name| record_path(name).exists())
+/// An attached disk with a volume that only the system disk's key opens.
+pub(super) fn without_header() -> Result<Option<PathBuf>, StorageError> {
+    for disk in observe::list_disks() {
+        let Content::Volume(label, _) = disk.content else { continue };
+        let lower = layout::of_volume(&disk.path, label)?;
+        if content::ext(&format::head(&lower.device)?).is_none() && luks::wrapped_secret(&lower)?.is_none() {
+            return Ok(Some(disk.path));
+        }
+    }
+    Ok(None)
 }
 
 /// The volume gets an empty file system before its next mount.
