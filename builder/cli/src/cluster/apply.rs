@@ -32,11 +32,7 @@ pub struct Args {
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let directory = &args.cluster.directory;
-    if args.dry_run
-        && !args.rehearsal.rehearse
-        && git::is_encrypted(directory)
-        && !age_file::key_path().is_ok_and(|path| path.exists())
-    {
+    if args.dry_run && !args.rehearsal.rehearse && git::is_encrypted(directory) && !age_file::may_have_key() {
         context.progress.note("without an age key, only changes of the description and its files are shown");
         print(&Review::without_secrets(directory, &context.catalog()?, args.reset)?, context);
         return Ok(());

@@ -25,6 +25,11 @@ pub fn key_path() -> Result<PathBuf> {
     }
 }
 
+/// A path that cannot be checked counts as a key, so that reading it reports the reason.
+pub fn may_have_key() -> bool {
+    key_path().is_ok_and(|path| path.try_exists().unwrap_or(true))
+}
+
 fn identities() -> Result<Vec<Identity>> {
     let path = key_path()?;
     let shown = path.display();

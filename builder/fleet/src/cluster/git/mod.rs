@@ -106,8 +106,8 @@ fn write_archive(directory: &Path, recipients: &Recipients) -> Result<()> {
 /// Encrypts again what a merge, a revert or an interrupted command has left open to a removed operator.
 fn enforce_removals(directory: &Path) -> Result<()> {
     // `serve` needs no key in an unpacked clone, and often runs as another user.
-    let may_have_key = age_file::key_path().is_ok_and(|path| path.try_exists().unwrap_or(true));
-    if !is_encrypted(directory) || !may_have_key || operators::removed_keys(directory)?.is_empty() {
+    if !is_encrypted(directory) || !age_file::may_have_key() || operators::removed_keys(directory)?.is_empty()
+    {
         return Ok(());
     }
     if let Err(error) = age_file::own_recipients() {
