@@ -20,6 +20,8 @@ const CONFIG_MAP: &str = "/api/v1/namespaces/default/configmaps/gaps";
 const GAP_MAX: Duration = Duration::from_secs(3);
 /// Between the starts of two requests of a client.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// Another interval in milliseconds, to tell a slow failover from a host that the clients overload.
+const INTERVAL_VARIABLE: &str = "SLIPWAY_CLIENT_INTERVAL";
 /// A request without an answer in this time has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long clients run before a failure, and after it.
@@ -94,6 +96,11 @@ fn reads_and_writes(proxy: &Proxy, event: impl FnOnce() -> Result<()>) -> Result
     })
 }
 
+fn interval() -> Duration {
+    let milliseconds = std::env::var(INTERVAL_VARIABLE).ok().and_then(|text| text.parse().ok());
+    milliseconds.map_or(INTERVAL, Duration::from_millis)
+}
+
 /// Sends requests until `done`. One that hangs does not delay the next, which takes another connection.
 pub fn longest_gap(done: &AtomicBool, request: impl Fn(u32) -> Result<()> + Sync) -> Duration {
     let (sender, successes) = mpsc::channel();
@@ -102,7 +109,7 @@ pub fn longest_gap(done: &AtomicBool, request: impl Fn(u32) -> Result<()> + Sync
         for n in (0..).take_while(|_| !done.load(Ordering::Relaxed)) {
             let (sender, request) = (&sender, &request);
             scope.spawn(move || request(n).is_ok() && sender.send(Instant::now()).is_ok());
-            thread::sleep(INTERVAL);
+            thread::sleep(interval());
         }
         Instant::now()
     });
