@@ -18,6 +18,7 @@ pub mod disk_scene;
 pub mod disk_steps;
 pub mod disk_writer;
 pub mod disks;
+pub mod earlier_release;
 pub mod echo;
 pub mod etcd;
 pub mod expect;

@@ -11,14 +11,13 @@ use e2e::cli::text;
 use e2e::commands::{run, slipway, status};
 use e2e::disk_scene::{Files, MIRROR};
 use e2e::disk_steps::{BY_OPERATOR, PLAIN, Step, Walk};
+use e2e::earlier_release::Release;
 use e2e::machine::copy;
 use e2e::shared::alone;
 use e2e::wait::TIMEOUT;
 use image_format::disk_record::{self, SECOND_LAYOUT};
 use libtest_mimic::Trial;
 use serde_json::Value;
-
-use super::Release;
 
 const NOTICE: &str = "which ends rollbacks to 0.3.0";
 

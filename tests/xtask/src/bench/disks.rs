@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use e2e::earlier_release::Release;
 use e2e::tang::Tang;
 use e2e::wait;
 use serde_json::{Value, json};
@@ -22,19 +23,29 @@ pub struct Args {
     /// Number of reboots of each kind. Medians are printed
     #[arg(long, default_value_t = 3)]
     runs: usize,
+    /// Also measure the image of this commit, such as fa05ca76, with today's lab and kernel
+    #[arg(long, value_name = "COMMIT")]
+    beside: Option<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     host_tools::from_debian(&["curl", "tang-show-keys"])?;
-    build_images(&[Driver::Uml], &["single"])?;
+    build_images(&[Driver::Uml], &[])?;
     let (tang, mut result) = (Tang::start()?, json!({}));
     let encrypted = format!("[system.disk-encryption]\n{}", tang.setting()?);
+    let earlier =
+        args.beside.as_deref().map(|commit| Release::build(commit).map(|it| (commit, it))).transpose()?;
+    let sides = earlier.iter().map(|(commit, release)| (*commit, Some(release))).chain([("", None)]);
     for (name, setting) in [("plain", ""), ("encrypted", &encrypted), ("mirrored", "mirror.size = '5 GiB'")] {
-        let figures = boot(setting, &tang).and_then(|()| measure(args.runs.max(1)));
-        let down = output(&["lab", "down", LAB]);
-        fs::remove_dir_all(target_dir().join(LAB))?;
-        result[name] = figures?;
-        down?;
+        for (commit, release) in sides.clone() {
+            let figures = boot(setting, &tang, release).and_then(|()| measure(args.runs.max(1)));
+            let down = output(&["lab", "down", LAB]);
+            fs::remove_dir_all(target_dir().join(LAB))?;
+            let (name, figures) = (format!("{name} {commit}"), figures?);
+            eprintln!("{name}: {figures}");
+            result[name.trim()] = figures;
+            down?;
+        }
     }
     println!("{result}");
     Ok(())
@@ -54,7 +65,7 @@ fn console() -> Result<String> {
     output(&["lab", "console", &format!("{LAB}/s1")])
 }
 
-fn boot(setting: &str, tang: &Tang) -> Result<()> {
+fn boot(setting: &str, tang: &Tang, release: Option<&Release>) -> Result<()> {
     // After an interrupted run.
     if fs::exists(path(""))? {
         fs::remove_dir_all(path(""))?;
@@ -63,7 +74,10 @@ fn boot(setting: &str, tang: &Tang) -> Result<()> {
     let single = include_str!("../../../../profiles/examples/single.toml").replace("= true", "= false");
     let single = single.replace("[kubernetes]", "[kubernetes]\nexpose-metrics = true");
     fs::write(path("single.toml"), format!("{single}disk.size = '4 GiB'\n{setting}"))?;
-    output(&["cluster", "new", &path("single.toml"), "--output", &path("cluster")])?;
+    let slipway = |words: &[&str]| release.map_or_else(|| output(words).map(drop), |it| it.slipway(words));
+    slipway(&["cluster", "new", &path("single.toml"), "--output", &path("cluster")])?;
+    slipway(&["build", "single", "--out", &path("images")])?;
+    output(&["build", "--component=kernel-um", "--component=kubectl", "--out", &path("images")])?;
     let disk = |gib: u64| {
         let path = path(&gib.to_string());
         File::create(&path)?.set_len(gib << 30).map(|()| format!("--data-disk=s1={path}"))
@@ -75,6 +89,8 @@ fn boot(setting: &str, tang: &Tang) -> Result<()> {
         "--driver=uml",
         "--cluster",
         &path("cluster"),
+        "--images",
+        &path("images"),
         &tang.option(),
         &disk(4)?,
         &disk(5)?,
