@@ -211,9 +211,10 @@ impl Scene<'_> {
 
     /// Waits until the machine runs with all attached disks, and wipes a rejected disk. Checks the data.
     pub fn settle(&self) -> Result<()> {
-        self.wait_for(&[UP, "has run alone"]).and_then(|found| match found {
+        self.wait_for(&[UP, "has run alone", "UNEXPECTED INCONSISTENCY"]).and_then(|found| match found {
             0 => Ok(()),
-            _ => bail!(SplitBrain),
+            1 => bail!(SplitBrain),
+            _ => bail!("a file system is damaged"),
         })?;
         self.wait_for(&["synced ", "found damage"])?;
         self.check_data()?;
@@ -247,7 +248,7 @@ impl Scene<'_> {
                 |word| line.split_once(word).map(|(_, rest): (&str, &str)| rest.trim().parse::<u64>());
             ensure!(
                 number("found ").is_none_or(|found| found.is_ok_and(|it| it >= synced)),
-                "after {synced}: {line}"
+                "data is lost after file {synced}: {line}"
             );
             synced = number("synced ").and_then(Result::ok).unwrap_or(synced);
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use e2e::cli::text;
 use e2e::commands::{run, slipway, status};
 use e2e::disk_scene::{Files, MIRROR};
@@ -33,12 +33,19 @@ pub fn trials() -> Vec<Trial> {
             migrate(name, mirror, encryption)
         })
     };
+    let loss = |name: &'static str, steps: &'static [Step]| {
+        alone(&format!("earlier_releases::disks::the_steps_find_a_loss_on_fa05ca76_by_{name}"), move || {
+            finds_loss(name, steps)
+        })
+    };
     vec![
         trial("encrypted", "", BY_OPERATOR),
         trial("mirrored", MIRROR, PLAIN),
         trial("encrypted_and_mirrored", MIRROR, BY_OPERATOR),
         alone("earlier_releases::disks::a_newer_stick_replaces_the_system_of_fa05ca76", stick),
-        alone("earlier_releases::disks::the_steps_find_the_faults_of_fa05ca76", faults),
+        loss("cuts", &[Step::PowerCut; 40]),
+        loss("copy", &[Step::Snapshot, Step::Writes, Step::OlderCopy(0)]),
+        loss("reset", &[Step::MissesReset(1)]),
     ]
 }
 
@@ -137,23 +144,17 @@ fn stick() -> Result<()> {
     Ok(())
 }
 
-/// The same steps as in the suite `mirror`.
-fn faults() -> Result<()> {
-    use Step::*;
-    for (name, steps) in [
-        ("cuts", &[PowerCut; 40][..]),
-        ("copy", &[Snapshot, Writes, OlderCopy(0)]),
-        ("reset", &[MissesReset(1)]),
-    ] {
-        let files = old_machine(name, MIRROR, PLAIN)?;
-        let scene = files.boot(&["a", "b"])?;
-        let mut walk = Walk::new(&scene, PLAIN, 1)?;
-        let found = steps.iter().find_map(|step| Some(walk.take(*step).err()?.root_cause().to_string()));
-        println!("{name}: {found:?}");
-        ensure!(
-            found.is_some_and(|it| it.contains("the halves differ") || it.contains("writer: found")),
-            "{name}"
-        );
-    }
+/// The same steps as in the suite `mirror` must lose data.
+fn finds_loss(lab: &str, steps: &[Step]) -> Result<()> {
+    let files = old_machine(lab, MIRROR, PLAIN)?;
+    let scene = files.boot(&["a", "b"])?;
+    let mut walk = Walk::new(&scene, PLAIN, 1)?;
+    let error = steps.iter().find_map(|step| walk.take(*step).err()).context("no step has lost data")?;
+    let cause = error.root_cause().to_string();
+    println!("found: {cause}");
+    let is_loss = ["the halves differ", "a file system is damaged", "data is lost"]
+        .iter()
+        .any(|it| cause.starts_with(it));
+    ensure!(is_loss, "{error:#}");
     Ok(())
 }
