@@ -111,27 +111,32 @@ pub fn tang() -> Result<()> {
 
 pub fn moves() -> Result<()> {
     let (tang, moved) = Tang::start().and_then(|tang| Ok((tang.at_another_port()?, tang)))?;
-    let single = include_str!("../../../profiles/examples/single.toml").replace("metrics-server", "#");
+    // Only a worker moves, because a running lab reaches the Kubernetes API at one address.
+    let single = include_str!("../../../profiles/examples/single.toml").replace("metrics-server", "#")
+        + "[[machine]]\nname = 'w1'\nrole = 'worker'\naddress = '10.77.0.11'";
     let (old, new, publish) = (tang.setting()?, moved.setting()?, [tang.option(), moved.option()]);
     let cluster =
         &Cluster::boot_with(&encrypted(&single, &old), &["--driver=uml", &publish[0], &publish[1]])?;
-    let go = |edits: &[(&str, &str)]| {
-        let description = fs::read_to_string(cluster.files().join("cluster.toml"))?;
+    let edit = |from: &str, to: &str| {
         changes::describe(
             cluster,
-            &edits.iter().fold(description, |text, (from, to)| text.replace(from, to)),
-        )?;
-        let before = cluster.console("s1")?.len();
+            &fs::read_to_string(cluster.files().join("cluster.toml"))?.replace(from, to),
+        )
+    };
+    let moves_unlocked_by = |method: &str| {
+        let before = cluster.console("w1")?.len();
         changes::change(cluster, &["move", "--reboot", "--yes"])?;
-        anyhow::Ok(cluster.console("s1")?.split_off(before))
+        let console = cluster.console("w1")?.split_off(before);
+        ensure!(console.contains(&format!("unlocked by {method}")), "{console}");
+        Ok(())
     };
     tang.is_away.store(true, Ordering::Relaxed);
-    let console = go(&[("10.77.0.10", "10.77.0.20"), (&old, &new)])?;
-    ensure!(console.contains("unlocked by a Tang server"), "{console}");
-    moved.is_away.store(true, Ordering::Relaxed);
-    let console = go(&[("10.77.0.20", "10.77.0.30")])?;
-    ensure!(console.contains("unlocked by an operator"), "{console}");
-    Ok(())
+    edit("10.77.0.11", "10.77.0.20").and_then(|()| edit(&old, &new))?;
+    moves_unlocked_by("a Tang server")?;
+
+    edit(&new, "").and_then(|()| changes::change(cluster, &["apply"]))?;
+    edit("10.77.0.20", "10.77.0.30")?;
+    moves_unlocked_by("an operator")
 }
 
 pub fn late_config() -> Result<()> {
