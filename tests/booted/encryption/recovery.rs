@@ -39,6 +39,9 @@ pub fn damage() -> Result<()> {
     scene.stop().and_then(|()| damage_sector(disk, disk::start(&DATA) + (400 << 20)))?;
     scene.start().and_then(|()| scene.settle())?;
     status(client, "the disks stay plain: /dev/ubda6 has an unreadable sector at 400 MiB")?;
+    let rotation = cli::run(["cluster", "rotate", "disk-recovery", &text(&files.setup.path("cluster"))]);
+    let expected = "the old key may still open some disks (lb1: its disks are plain";
+    ensure!(rotation.as_ref().is_err_and(|error| error.to_string().contains(expected)), "{rotation:?}");
 
     scene.stop()?;
     File::options().write(true).open(disk)?.write_all_at(&[7; 4096], disk::start(&DATA))?;
@@ -91,9 +94,6 @@ pub fn headers() -> Result<()> {
     ensure!(opens(old).is_err_and(|error| error.to_string().contains("another key")));
 
     scene.stop()?;
-    let unconfirmed = cli::run(["cluster", "rotate", "disk-recovery", &text(cluster)]);
-    ensure!(unconfirmed.is_err_and(|error| error.to_string().contains("lb1")), "a machine was off");
-
     fs::write(setup.path("passphrase"), "forged")?;
     let options = "luksFormat --batch-mode --pbkdf=pbkdf2 --pbkdf-force-iterations=1000 --offset=8192 --cipher=aes-cbc-plain";
     cryptsetup(
