@@ -38,13 +38,18 @@ pub(super) async fn wait(fleet: &Fleet, nodes: &Target) -> Result<()> {
         nodes.machines.iter().find(|it| planes.machines.contains(it)).context("no control plane answers")?;
     let config: Config = ask(nodes, plane, Verb::Config).await?;
     let cluster = PlainConfig::parse(&config.text).context("reading the machines' config")?.cluster;
-    let (round, started) = (Round { nodes, plane, cluster }, Instant::now());
+    let has_workers = !fleet.with_parts(&[Part::Worker]).machines.is_empty();
+    if !has_workers {
+        fleet.progress.note("the cluster has no workers, so the restore does not wait for CoreDNS");
+    }
+    let (round, started) = (Round { nodes, plane, cluster, has_workers }, Instant::now());
     let (mut good_since, mut unready) = (None, Vec::new());
     wait::until(READY_WITHIN, async || {
         let since = good_since.take().unwrap_or_else(Instant::now);
         match &fleet.api {
             Some(api) => unready = round.pods_answer(api).await?,
-            None => round.dns_answers().await?,
+            None if has_workers => round.dns_answers().await?,
+            None => {}
         }
         ensure!(unready.is_empty() || started.elapsed() > START_WITHIN, "pods are starting");
         ensure!(good_since.insert(since).elapsed() >= STEADY_FOR, "pods answer only now and then");
@@ -62,6 +67,8 @@ struct Round<'a> {
     nodes: &'a Target,
     plane: &'a Machine,
     cluster: Cluster,
+    /// Without one, a healthy cluster may run no pod at all.
+    has_workers: bool,
 }
 
 impl Round<'_> {
@@ -82,7 +89,7 @@ impl Round<'_> {
             self.check_node(machine, node, pods).await.with_context(|| machine.name.clone())
         };
         stream::iter(&self.nodes.machines).map(check).buffered(NODES_AT_ONCE).try_collect::<()>().await?;
-        ensure!(!ready.is_empty(), "no pod is ready");
+        ensure!(!ready.is_empty() || !self.has_workers, "no pod is ready");
         Ok(unready)
     }
 
