@@ -39,3 +39,14 @@ pub fn healthy(cluster: &Cluster) -> Result<()> {
     }
     Ok(())
 }
+
+/// `verb` must refuse to take `machine` away, because another one is lost already.
+pub fn keeps_quorum(cluster: &Cluster, verb: &str, machine: &str) -> Result<()> {
+    let printed =
+        String::from_utf8(Client::admin(&cluster.files()).attempt(&[verb, "--node", machine])?.stderr)?;
+    ensure!(
+        printed.contains("etcd could lose its quorum") && printed.contains("--force"),
+        "{verb}: {printed}"
+    );
+    Ok(())
+}

@@ -25,7 +25,9 @@ fn three_machines() -> Result<()> {
     let updates = updates(directory.path(), "second", &["single"], another_version)?;
     no_request_fails(&cluster, &updates[0])?;
     under_load(&cluster, || cli::run(upgrade(&cluster, &updates)).map(|printed| println!("{printed}")))?;
-    three_nodes::healthy(&cluster)
+    three_nodes::healthy(&cluster)?;
+    cluster.power("kill", "s3")?;
+    three_nodes::keeps_quorum(&cluster, "rollback", "s2")
 }
 
 /// Upgrades one machine and takes that back. Unlike the Deployment `web`, this application has no budget.

@@ -6,7 +6,7 @@ use e2e::cluster::Cluster;
 use e2e::failover::owner_among;
 use e2e::nodes::rebooted;
 use e2e::outage::Gaps;
-use e2e::three_nodes::{MACHINES, THREE, TIMEOUT, healthy};
+use e2e::three_nodes::{MACHINES, THREE, TIMEOUT, healthy, keeps_quorum};
 use e2e::{cli, shared};
 use libtest_mimic::Trial;
 
@@ -38,12 +38,8 @@ fn test() -> Result<()> {
     Gaps::during(&cluster, || cluster.power("kill", lost))?.check("a machine lost its power")?;
     let needed = MACHINES.into_iter().find(|machine| *machine != lost).unwrap_or_default();
     let before = cluster.node_ready(needed, TIMEOUT)?;
-    for verb in ["reboot", "rollback", "shutdown"] {
-        let printed = String::from_utf8(client.attempt(&[verb, "--node", needed])?.stderr)?;
-        ensure!(
-            printed.contains("etcd could lose its quorum") && printed.contains("--force"),
-            "{verb}: {printed}"
-        );
+    for verb in ["reboot", "shutdown"] {
+        keeps_quorum(&cluster, verb, needed)?;
     }
     client.reply(needed, &["reboot", "--force"])?;
     cluster.power("start", lost)?;
