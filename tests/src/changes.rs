@@ -18,6 +18,13 @@ pub fn describe(cluster: &Cluster, plan: &str) -> Result<()> {
     fs::write(cluster.files().join("cluster.toml"), plan).context("editing cluster.toml")
 }
 
+/// Replaces pieces of text in the cluster's description, in their order.
+pub fn edit(cluster: &Cluster, replacements: &[(&str, &str)]) -> Result<()> {
+    let description =
+        fs::read_to_string(cluster.files().join("cluster.toml")).context("reading cluster.toml")?;
+    describe(cluster, &replacements.iter().fold(description, |text, (from, to)| text.replace(from, to)))
+}
+
 /// Removes one of the machines in `plan`.
 pub fn remove(cluster: &Cluster, plan: &str, machine: &str) -> Result<()> {
     let name = format!("name = \"{machine}\"");

@@ -77,15 +77,19 @@ fn run() -> io::Result<()> {
         DIRECTORIES.iter().try_for_each(|directory| write(directory.as_ref(), number))?;
         if number % 10 == 0 {
             say(&format!("synced {number}"))?;
-            busy.get_or_insert_with(|| std::thread::spawn(move || overwrite(found)));
+            busy.get_or_insert_with(|| std::thread::spawn(move || overwrite(found).or_else(report)));
         }
         std::thread::sleep(Duration::from_millis(40));
     }
     Ok(())
 }
 
+fn report(error: io::Error) -> io::Result<()> {
+    say(&format!("found damage: {error}"))
+}
+
 pub fn main() -> io::Result<()> {
-    run().or_else(|error| say(&format!("found damage: {error}")))?;
+    run().or_else(report)?;
     loop {
         std::thread::park();
     }

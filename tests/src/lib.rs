@@ -24,6 +24,7 @@ pub mod etcd;
 pub mod expect;
 pub mod failover;
 pub mod firewall;
+pub mod host_shell;
 pub mod image_load;
 pub mod lab_files;
 pub mod machine;

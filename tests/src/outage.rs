@@ -97,19 +97,22 @@ fn reads_and_writes(proxy: &Proxy, event: impl FnOnce() -> Result<()>) -> Result
 }
 
 fn interval() -> Duration {
-    let milliseconds = std::env::var(INTERVAL_VARIABLE).ok().and_then(|text| text.parse().ok());
-    milliseconds.map_or(INTERVAL, Duration::from_millis)
+    let Ok(text) = std::env::var(INTERVAL_VARIABLE) else { return INTERVAL };
+    text.parse().map(Duration::from_millis).unwrap_or_else(|_| {
+        println!("{INTERVAL_VARIABLE} is {text:?}, not a number: the clients wait {INTERVAL:?}");
+        INTERVAL
+    })
 }
 
 /// Sends requests until `done`. One that hangs does not delay the next, which takes another connection.
 pub fn longest_gap(done: &AtomicBool, request: impl Fn(u32) -> Result<()> + Sync) -> Duration {
     let (sender, successes) = mpsc::channel();
-    let start = Instant::now();
+    let (start, interval) = (Instant::now(), interval());
     let end = thread::scope(|scope| {
         for n in (0..).take_while(|_| !done.load(Ordering::Relaxed)) {
             let (sender, request) = (&sender, &request);
             scope.spawn(move || request(n).is_ok() && sender.send(Instant::now()).is_ok());
-            thread::sleep(interval());
+            thread::sleep(interval);
         }
         Instant::now()
     });

@@ -9,13 +9,11 @@ use e2e::cluster::Cluster;
 use e2e::commands::status;
 use e2e::descriptions::encrypted;
 use e2e::disks::blank;
-use e2e::pod_image::Layer;
 use e2e::tang::Tang;
 use e2e::wait::{self, TIMEOUT};
-use e2e::{changes, postgres};
-use serde_json::json;
+use e2e::{changes, host_shell, postgres};
 
-use super::{on_host, reveals, secret_of};
+use super::{reveals, secret_of};
 
 const PLANTED: &str = "planted-7f3a9c41";
 /// cryptsetup opens a partition that is in use only without its header.
@@ -31,9 +29,9 @@ pub fn test() -> Result<()> {
     let cluster = &Cluster::boot_with(&plain, &["--driver=uml", &first, &second, &tang.option()])?;
     let client = &Client::admin(&cluster.files());
     postgres::start(cluster)?;
-    Layer::of(&["e2e-files", "e2e-userland"])?.load(cluster, &[("shell:1", json!({}))])?;
+    host_shell::load(cluster)?;
     // Deleted files count, too.
-    let sum = on_host(cluster, &format!(
+    let sum = host_shell::run(cluster, &format!(
         "cd /proc/1/root/var; for it in a volumes/a; do echo {PLANTED} | dd of=$it conv=fsync status=none; done
          dd if=/dev/urandom of=big bs=1M count=300 conv=fsync status=none; rm a volumes/a; sha256sum big"))?;
     let key = secret_of(&cluster.files().join("machines/s1.slipway"))?;
@@ -56,7 +54,7 @@ pub fn test() -> Result<()> {
     }
     cut()?;
     wait::until("the database is back", TIMEOUT, || postgres::has_its_row(cluster))?;
-    ensure!(on_host(cluster, "cd /proc/1/root/var; sha256sum big")? == sum);
+    ensure!(host_shell::run(cluster, "cd /proc/1/root/var; sha256sum big")? == sum);
     ensure!(found()? == [false; 3]);
 
     let advice = client.text(&["disk", "keys", &text(system), "--output", &text(keys)])?;
@@ -64,7 +62,7 @@ pub fn test() -> Result<()> {
     for (label, expected) in [("slipway-state", key.as_str()), ("slipway-data", "slipway-trimmed")] {
         let bytes =
             String::from_iter(fs::read(keys.join(label))?.iter().map(|byte| format!("\\x{byte:02x}")));
-        on_host(cluster, &format!(
+        host_shell::run(cluster, &format!(
             "printf '{bytes}' > /proc/1/root/run/key
              open='nsenter --all --target 1 cryptsetup open --key-file /run/key /dev/disk/by-partlabel/{label}'
              $open --test-passphrase

@@ -10,9 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use e2e::cli::{self, text};
-use e2e::cluster::Cluster;
 use e2e::shared::alone;
-use e2e::wait::TIMEOUT;
 use libtest_mimic::Trial;
 
 pub fn trials() -> Vec<Trial> {
@@ -48,12 +46,4 @@ fn reveals(disk: &Path, secret: &str) -> Result<bool> {
     let status = Command::new("grep").env("LC_ALL", "C").args(["-qzF", "-e", secret]).arg(disk).status()?;
     ensure!(matches!(status.code(), Some(0 | 1)), "grep ended with {status}");
     Ok(status.success())
-}
-
-fn on_host(cluster: &Cluster, script: &str) -> Result<String> {
-    let options = "run host --image=shell:1 --privileged --overrides={\"spec\":{\"hostPID\":true}} --command -- sleep 1d";
-    cluster.kubectl(&Vec::from_iter(options.split(' ')))?;
-    cluster.pod_ready("host", TIMEOUT)?;
-    let printed = cluster.kubectl(&["exec", "host", "--", "bash", "-ec", script])?;
-    cluster.kubectl(&["delete", "pod", "host", "--now"]).map(|_| printed)
 }

@@ -117,12 +117,6 @@ pub fn moves() -> Result<()> {
     let (old, new, publish) = (tang.setting()?, moved.setting()?, [tang.option(), moved.option()]);
     let cluster =
         &Cluster::boot_with(&encrypted(&single, &old), &["--driver=uml", &publish[0], &publish[1]])?;
-    let edit = |from: &str, to: &str| {
-        changes::describe(
-            cluster,
-            &fs::read_to_string(cluster.files().join("cluster.toml"))?.replace(from, to),
-        )
-    };
     let moves_unlocked_by = |method: &str| {
         let before = cluster.console("w1")?.len();
         changes::change(cluster, &["move", "--reboot", "--yes"])?;
@@ -131,11 +125,11 @@ pub fn moves() -> Result<()> {
         Ok(())
     };
     tang.is_away.store(true, Ordering::Relaxed);
-    edit("10.77.0.11", "10.77.0.20").and_then(|()| edit(&old, &new))?;
+    changes::edit(cluster, &[("10.77.0.11", "10.77.0.20"), (&old, &new)])?;
     moves_unlocked_by("a Tang server")?;
 
-    edit(&new, "").and_then(|()| changes::change(cluster, &["apply"]))?;
-    edit("10.77.0.20", "10.77.0.30")?;
+    changes::edit(cluster, &[(&new, "")]).and_then(|()| changes::change(cluster, &["apply"]))?;
+    changes::edit(cluster, &[("10.77.0.20", "10.77.0.30")])?;
     moves_unlocked_by("an operator")
 }
 

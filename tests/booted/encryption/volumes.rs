@@ -10,13 +10,10 @@ use e2e::cluster::Cluster;
 use e2e::commands::status;
 use e2e::descriptions::encrypted;
 use e2e::disks::blank;
-use e2e::pod_image::Layer;
+use e2e::host_shell;
 use e2e::tang::Tang;
 use e2e::wait::{self, TIMEOUT};
 use image_format::disk::{self, DATA};
-use serde_json::json;
-
-use super::on_host;
 
 pub fn test() -> Result<()> {
     let (tang, work) = (Tang::start()?, tempfile::tempdir()?);
@@ -30,17 +27,24 @@ pub fn test() -> Result<()> {
     let options = Vec::from_iter(disks.iter().map(String::as_str).chain(["--driver=uml", &publish]));
     let cluster = &Cluster::boot_with(&encrypted(&description, &tang.setting()?), &options)?;
     let client = &Client::admin(&cluster.files());
-    let load_shell = || Layer::of(&["e2e-files", "e2e-userland"])?.load(cluster, &[("shell:1", json!({}))]);
-    load_shell()?;
-    on_host(cluster, "cd /proc/1/root/var; echo on-volume > volumes/kept; echo on-mirror > kept; sync")?;
+    host_shell::load(cluster)?;
+    host_shell::run(
+        cluster,
+        "cd /proc/1/root/var; echo on-volume > volumes/kept; echo on-mirror > kept; sync",
+    )?;
     wait::until("the mirror is whole", TIMEOUT, || {
         ensure!(client.reply("s1", &["disks"])?["mirror"]["is_whole"] == true);
         Ok(())
     })?;
 
-    on_host(cluster, "printf '%458752s' '' > /proc/1/root/dev/ubdd1")?;
-    let reset = client.text(&["reset", "s1", "--force", "--yes"]);
-    ensure!(reset.as_ref().is_err_and(|error| error.to_string().contains("no LUKS2 header")), "{reset:?}");
+    // First only the key slot, which follows two copies of the metadata.
+    for damage in ["seek=8 count=1", "count=112"] {
+        host_shell::run(cluster, &format!("dd if=/dev/zero of=/proc/1/root/dev/ubdd1 bs=4K {damage}"))?;
+        let reset = client.text(&["reset", "s1", "--force", "--yes"]);
+        let is_refused =
+            reset.as_ref().is_err_and(|error| error.to_string().contains("no intact LUKS2 header"));
+        ensure!(is_refused, "{damage}: {reset:?}");
+    }
     // The agent writes the header again, and a rotation waits for that.
     cli::run(["cluster", "rotate", "disk-recovery", &text(&cluster.files())])?;
 
@@ -53,9 +57,9 @@ pub fn test() -> Result<()> {
     ensure!(client.text(&["disk", "adopt", "s1", "ubdd", "--yes"])?.contains("ubdd is its volume local"));
     ensure!(!client.text(&["audit-log"])?.contains("secret"));
     cluster.node_ready("s1", TIMEOUT)?;
-    load_shell()?;
+    host_shell::load(cluster)?;
     wait::until("a pod reads the volume", TIMEOUT, || {
-        ensure!(on_host(cluster, "cat /proc/1/root/var/volumes/kept")?.contains("on-volume"));
+        ensure!(host_shell::run(cluster, "cat /proc/1/root/var/volumes/kept")?.contains("on-volume"));
         Ok(())
     })?;
 
@@ -68,7 +72,7 @@ pub fn test() -> Result<()> {
     client.text(&["disk", "keys", &text(&partition), "--output", &text(keys)])?;
     let key =
         String::from_iter(fs::read(keys.join("slipway-data"))?.iter().map(|byte| format!("\\x{byte:02x}")));
-    let rescued = on_host(cluster, &format!(
+    let rescued = host_shell::run(cluster, &format!(
         "printf '{key}' > /proc/1/root/run/key; host='nsenter --all --target 1'
          $host mdadm --assemble --run /dev/md100 /dev/ubde6
          $host cryptsetup open --key-file /run/key /dev/md100 rescued

@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use e2e::api::Client;
 use e2e::cluster::Cluster;
-use e2e::pod_image::Layer;
 use e2e::shared::alone;
 use e2e::wait::{self, TIMEOUT};
 use e2e::{cli, machine};
@@ -38,7 +37,7 @@ fn build(description: &str, files: &str, options: &[&str]) -> Result<()> {
 }
 
 fn start_shell(cluster: &Cluster, node: &str) -> Result<()> {
-    Layer::of(&["e2e-files", "e2e-userland"])?.load(cluster, &[("shell:1", json!({}))])?;
+    e2e::host_shell::load(cluster)?;
     let container = json!({ "name": "host", "image": "shell:1", "command": ["sleep", "infinity"], "securityContext": { "privileged": true } });
     let spec = json!({ "nodeName": node, "hostPID": true, "hostNetwork": true, "containers": [container] });
     cluster.apply(
