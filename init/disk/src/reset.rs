@@ -36,11 +36,11 @@ pub(crate) fn order(reset: Reset) -> Result<(), StorageError> {
         return Err(StorageError::Reset(format!("--keep-data does not work, because {problem}")));
     }
     if disks.record.as_ref().is_some_and(|it| it.keys.is_some())
-        && let Some(path) = own_disk::without_header()?
+        && let Some(path) = own_disk::without_header(&disks)?
     {
         return Err(StorageError::Reset(format!(
-            "the volume on {} is encrypted and has no LUKS2 header, so a reset would destroy its only key: reboot the \
-             machine to write the header, or detach that disk to give up its data",
+            "the volume on {} is encrypted and has no intact LUKS2 header, so a reset would destroy its only key: \
+             reboot the machine to write the header, or detach that disk to give up its data",
             path.display()
         )));
     }

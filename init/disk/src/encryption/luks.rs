@@ -27,7 +27,7 @@ const METADATA: u64 = 16 << 10;
 /// An open volume that has room for a header.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    device: PathBuf,
+    pub(crate) device: PathBuf,
     /// Where the encrypted data begins.
     offset: u64,
     /// Of a volume from an earlier installation.
@@ -65,22 +65,35 @@ fn read(path: &Path) -> Result<Vec<u8>, StorageError> {
     Ok(bytes)
 }
 
+/// `config` must come from STATE, and never from the record.
 impl Header {
-    /// `config` must come from STATE, and never from the record.
-    pub(crate) fn renew(&self, label: &str, config: &PlainConfig) -> Result<(), StorageError> {
+    fn secret(&self) -> Result<DiskSecret, StorageError> {
         let secret = self.secret.clone().or(super::secret()?);
-        let secret = secret.ok_or_else(|| StorageError::Keys("the secret is gone".to_owned()))?;
-        let (wrapped, recovery_key) = keys::for_recovery(&secret, config)?;
-        let (key, file) = (secret.volume_key(label), Path::new(DIGESTS).join(label));
-        let inputs = format!("{} {} {}", String::from(recovery_key), self.offset, hex(&key));
-        let digest =
-            |header: &[u8]| hex(&Sha256::new().chain_update(&inputs).chain_update(header).finalize());
-        if read(&self.device)
-            .is_ok_and(|found| files::read_text(&file, 128).is_ok_and(|it| it == digest(&found)))
-        {
+        secret.ok_or_else(|| StorageError::Keys("the secret is gone".to_owned()))
+    }
+
+    fn digest(&self, label: &str, config: &PlainConfig, header: &[u8]) -> Result<String, StorageError> {
+        let secret = self.secret()?;
+        let (_, recovery_key) = keys::for_recovery(&secret, config)?;
+        let inputs =
+            format!("{} {} {}", String::from(recovery_key), self.offset, hex(&secret.volume_key(label)));
+        Ok(hex(&Sha256::new().chain_update(inputs).chain_update(header).finalize()))
+    }
+
+    /// Whether the disk has the header that the machine has written for the volume's key and the recovery key.
+    pub(crate) fn is_current(&self, label: &str, config: &PlainConfig) -> Result<bool, StorageError> {
+        let written = files::read_text(&Path::new(DIGESTS).join(label), 128);
+        let (Ok(found), Ok(written)) = (read(&self.device), written) else { return Ok(false) };
+        Ok(self.digest(label, config, &found)? == written)
+    }
+
+    pub(crate) fn renew(&self, label: &str, config: &PlainConfig) -> Result<(), StorageError> {
+        if self.is_current(label, config)? {
             return Ok(());
         }
         tracing::info!(device = %self.device.display(), "writing the LUKS2 header of {label}");
+        let secret = self.secret()?;
+        let (key, (wrapped, _)) = (secret.volume_key(label), keys::for_recovery(&secret, config)?);
         let header = make(DIRECTORY.as_ref(), label, self.offset, &key, &wrapped)?;
         let write = |file: File| file.write_all_at(&header, 0).and_then(|()| file.sync_all());
         File::options()
@@ -89,7 +102,8 @@ impl Header {
             .and_then(write)
             .map_err(device("writing to", &self.device))?;
         files::make_directory(DIGESTS.as_ref(), 0o700)?;
-        Ok(files::replace(&file, digest(&header).as_bytes(), 0o600).map(drop)?)
+        let digest = self.digest(label, config, &header)?;
+        Ok(files::replace(&Path::new(DIGESTS).join(label), digest.as_bytes(), 0o600).map(drop)?)
     }
 }
 

@@ -26,16 +26,15 @@ pub(crate) fn unlock(record: Option<&Record>, early: &mut Early) -> Result<(), S
     }
     let is_known = super::secret()?.is_some();
     let locked = encrypted.filter(|_| !is_known);
-    let wants_tpm = |record: &Record| {
-        record.config().and_then(|it| it.system.disk_encryption).is_some_and(|ways| ways.tpm)
+    let uses_tpm = |(record, keys): &(&Record, &Keys)| {
+        !keys.tpm.is_empty()
+            || record.config().and_then(|it| it.system.disk_encryption).is_some_and(|ways| ways.tpm)
     };
-    let by_tpm = locked
-        .filter(|(record, keys)| !keys.tpm.is_empty() || wants_tpm(record))
-        .map(|(_, keys)| tpm::unseal(&keys.tpm));
+    let by_tpm = locked.filter(uses_tpm).map(|(_, keys)| tpm::unseal(&keys.tpm));
     if let Err(error) = tpm::latch() {
         // A defective TPM must not stop the boot.
         tracing::warn!(error, "closing the TPM");
-        if encrypted.is_some_and(|(record, keys)| !keys.tpm.is_empty() || wants_tpm(record)) {
+        if encrypted.as_ref().is_some_and(uses_tpm) {
             let problem = format!(
                 "the TPM is still open, so a privileged pod could read the key of the disks: {error}; reboot"
             );

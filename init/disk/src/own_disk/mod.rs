@@ -28,7 +28,7 @@ use super::{
     StorageError, apply, content, device, find_partition, format, make_directories, observe, partitioning,
     prepare, random_guids, select, system_disks,
 };
-use crate::host;
+use crate::{early_config, host};
 
 /// On DATA, so that `slipway reset --keep-data` keeps the volumes.
 const RECORDS: &str = "/var/lib/slipway-volumes";
@@ -192,11 +192,19 @@ pub(super) fn check_change(now: &Volumes, next: &Volumes) -> Result<(), String> 
 }
 
 /// An attached disk with a volume that only the system disk's key opens.
-pub(super) fn without_header() -> Result<Option<PathBuf>, StorageError> {
+pub(super) fn without_header(system: &SystemDisks) -> Result<Option<PathBuf>, StorageError> {
+    let config = early_config::load().map(|(config, _)| config);
     for disk in observe::list_disks() {
         let Content::Volume(label, _) = disk.content else { continue };
         let lower = layout::of_volume(&disk.path, label)?;
-        if content::ext(&format::head(&lower.device)?).is_none() && luks::wrapped_secret(&lower)?.is_none() {
+        let is_plain = content::ext(&format::head(&lower.device)?).is_some();
+        let own = system.headers.get(label).filter(|header| header.device == lower.device);
+        let has_header = match own.zip(config.as_ref()) {
+            Some((header, config)) => header.is_current(label, config)?,
+            // The machine has not opened this volume, so it cannot tell which header is right.
+            None => luks::wrapped_secret(&lower)?.is_some(),
+        };
+        if !is_plain && !has_header {
             return Ok(Some(disk.path));
         }
     }
