@@ -104,5 +104,13 @@ pub fn headers() -> Result<()> {
     scene.start().and_then(|()| scene.wait_for(&["run slipway unlock"]))?;
     scene.settle()?;
     status(&setup.client(), "the config disk has secrets")?;
-    opens(cluster).context("the header after the forgery").map(drop)
+    opens(cluster).context("the header after the forgery")?;
+
+    scene.stop()?;
+    let rotation = cli::attempt(["cluster", "rotate", "disk-recovery", &text(cluster)])?;
+    let printed = String::from_utf8_lossy(&rotation.stderr);
+    let is_complete =
+        ["back up secrets.toml", "the old key may still open"].iter().all(|it| printed.contains(it));
+    ensure!(!rotation.status.success() && is_complete, "{printed}");
+    opens(cluster).context("the disk that has missed a rotation").map(drop)
 }

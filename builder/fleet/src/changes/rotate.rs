@@ -72,14 +72,16 @@ impl Cluster<'_> {
         self.secrets.rotate_disk_recovery_key().context("making a new key")?;
         // A machine that is off keeps the old key until it gets its config.
         let configs = self.new_configs(false)?;
-        self.apply(configs).await?;
+        self.around.progress.note("back up secrets.toml after this command: earlier copies lack the new key");
+        self.apply(configs).await.context(
+            "the old key may still open some disks: run `cluster rotate disk-recovery` again when all machines answer",
+        )?;
         let key = self.secrets.disk_recovery().map(|key| String::from(key.public()));
         let answering = self.answering().await?;
         // A lab may run only some of the machines.
         let machines = self.target()?.machines.into_iter().filter(|it| it.address.is_ok()).map(|it| it.name);
         let silent = machines.filter(|name| !answering.iter().any(|it| it.as_str() == name));
         let mut unconfirmed = Vec::from_iter(silent.map(|name| format!("{name} does not answer")));
-        self.around.progress.note("back up secrets.toml: earlier copies lack the new key");
         for machine in answering {
             let encryption = async || {
                 let disks: Disks = self.ask(&machine, &ApiRequest::new(Verb::Disks)).await?;

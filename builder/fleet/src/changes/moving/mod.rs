@@ -221,13 +221,16 @@ impl Cluster<'_> {
         let task = fleet.progress.task("wait", "for all machines at their addresses", Amount::Unknown);
         let (started, mut streak) = (Instant::now(), Streak::default());
         let is_healthy = async || {
-            if fleet.recovery_key.is_some() {
-                let unlock = async |machine| drop(fleet.unlock(machine).await);
-                stream::iter(&fleet.target.machines).for_each_concurrent(MACHINES_AT_ONCE, unlock).await;
-            }
-            let mut machines = fleet.observe(None).await?.into_iter();
-            let problem =
-                machines.find_map(|it| Some(format!("{} is not healthy: {}", it.name, it.system.err()?)));
+            let to_unlock = fleet.target.machines.iter().filter(|_| fleet.recovery_key.is_some());
+            let unlocking = stream::iter(to_unlock).map(async |machine| {
+                let (state, is_stuck) = fleet.unlock(machine).await?;
+                is_stuck.then(|| format!("{} is {state}", machine.name))
+            });
+            let stuck: Vec<_> = unlocking.buffered(MACHINES_AT_ONCE).collect().await;
+            let machines = fleet.observe(None).await?.into_iter();
+            let unhealthy =
+                machines.filter_map(|it| Some(format!("{} is not healthy: {}", it.name, it.system.err()?)));
+            let problem = stuck.into_iter().flatten().chain(unhealthy).next();
             let steady = streak.note(started.elapsed(), [(0, problem.is_none())]);
             let problem = problem.unwrap_or_else(|| "all have only just become healthy".to_owned());
             task.message(&problem);
