@@ -44,9 +44,8 @@ pub fn trials() -> Vec<Trial> {
         ]
     };
     let conversion = shared::alone("ipv6::a_running_cluster_becomes_dual_stack_and_grows", conversion::run);
-    let lost_worker = Trial::test("ipv6::only::connections_avoid_a_lost_worker", || {
-        shared::run("only", || boot("only"), lost_worker)
-    });
+    // The shared cluster keeps the Node of a member that is off, whose pods never get ready.
+    let lost_worker = shared::alone("ipv6::only::connections_avoid_a_lost_worker", lost_worker);
     ["dual", "only"].into_iter().flat_map(all).chain([lost_worker, conversion]).collect()
 }
 
@@ -148,16 +147,16 @@ fn virtual_address(cluster: &Cluster) -> Result<()> {
     (0..2).try_for_each(|_| lose(cluster, owner_among(cluster, &["lb1", "lb2"])?, api))
 }
 
-fn lost_worker(cluster: &Cluster) -> Result<()> {
+fn lost_worker() -> Result<()> {
+    let cluster = &boot("only")?;
     let application = Application::start(|words| cli::command(words), cluster.lab(), 2)?;
     application.settle()?;
     let servers = Servers::start(&application, ["w1", "w2", "w2"])?;
     servers.client("connecting", "w2", "two")?;
     let [share] = servers.measure([("connecting", "two")], || cluster.power("kill", "w1"))?;
-    cluster.power("start", "w1")?;
     println!("good and all attempts: {share:?}");
     ensure!(share.percent() >= 99.0, "{share:?}");
-    machine_up(cluster, "w1")
+    Ok(())
 }
 
 fn member(cluster: &Cluster) -> Result<()> {
