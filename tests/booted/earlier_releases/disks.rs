@@ -19,7 +19,9 @@ use image_format::disk_record::{self, SECOND_LAYOUT};
 use libtest_mimic::Trial;
 use serde_json::Value;
 
-const NOTICE: &str = "which ends rollbacks to 0.3.0";
+use super::volumes;
+
+pub const NOTICE: &str = "which ends rollbacks to 0.3.0";
 
 /// The phases of a migration.
 const COPYING: u8 = 0;
@@ -43,6 +45,7 @@ pub fn trials() -> Vec<Trial> {
         trial("mirrored", MIRROR, PLAIN),
         trial("encrypted_and_mirrored", MIRROR, BY_OPERATOR),
         alone("earlier_releases::disks::a_newer_stick_replaces_the_system_of_fa05ca76", stick),
+        alone("earlier_releases::disks::encrypted_volumes_of_fa05ca76_migrate", volumes::migrate),
         loss("cuts", &[Step::PowerCut; 40]),
         loss("copy", &[Step::Snapshot, Step::Writes, Step::OlderCopy(0)]),
         loss("reset", &[Step::MissesReset(1)]),

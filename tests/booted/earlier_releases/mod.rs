@@ -1,6 +1,7 @@
 //! A machine of an earlier release upgrades to today's version and returns, without losing anything.
 
 mod disks;
+mod volumes;
 
 use std::fs;
 use std::path::Path;
