@@ -16,6 +16,8 @@ use e2e::shared::alone;
 use e2e::{lab_files, versions};
 use image_format::disk::{self, ESP, SLOT_B};
 use libtest_mimic::Trial;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 const LAB: &str = "e2e-tpm";
 const UNLOCKED: &str = "unlocked by the TPM";
@@ -25,6 +27,7 @@ const SEALED: &str = "problem: the config disk";
 pub fn on_qemu() -> Vec<Trial> {
     vec![
         alone("tpm::the_tpm_unlocks_only_the_machines_own_systems", test),
+        alone("tpm::a_tpm_that_stays_open_raises_an_alarm", stays_open),
         alone("tpm::a_stick_installs_a_mirror_that_the_tpm_unlocks", || installation("usb")),
         alone("tpm::pxe_installs_a_mirror_that_the_tpm_unlocks", || installation("pxe")),
     ]
@@ -69,6 +72,31 @@ fn test() -> Result<()> {
     restart(machine, "refuses this boot: this system did not come by an upgrade;", || {
         plant(&other.join("lb/disk.raw"), disk)
     })
+}
+
+/// The TPM fails after the kernel has found it, and before the machine has closed it.
+fn stays_open() -> Result<()> {
+    let lab = "e2e-tpm-open";
+    let mut setup = Setup::described(lab, |demo| encrypted(demo, "tpm = true"))?;
+    setup.build_disk_image(&[])?;
+    let (disk, client) = (&setup.disk_with_image("disk")?, &setup.client());
+    let machine = &setup.boot_by_firmware(&[disk], &["--boot=disk", "--tpm"])?;
+    status(client, "the config disk")?;
+    restart(machine, "stage1: root", || Ok(()))?;
+    kill_tpm(&lab_files::lab_directory(lab)?.join("lb1/tpm"))?;
+    status(client, "locked: ")?;
+    run(&setup, &["unlock", "--yes"])?;
+    status(client, "the TPM is still open")
+}
+
+/// swtpm runs in the directory of its state.
+fn kill_tpm(state: &Path) -> Result<()> {
+    let state = state.canonicalize()?;
+    let mut processes = fs::read_dir("/proc")?.flatten();
+    let swtpm =
+        processes.find(|process| fs::read_link(process.path().join("cwd")).is_ok_and(|cwd| cwd == state));
+    let id = swtpm.context("finding the lab's swtpm")?.file_name().to_string_lossy().parse()?;
+    Ok(kill(Pid::from_raw(id), Signal::SIGKILL)?)
 }
 
 /// A new server with two blank disks.
