@@ -8,10 +8,10 @@ use e2e::commands::status;
 use e2e::descriptions::encrypted;
 use e2e::disks::{blank, resize};
 use e2e::earlier_release::Release;
-use e2e::host_shell;
 use e2e::machine::copy;
 use e2e::tang::Tang;
 use e2e::wait::{self, TIMEOUT};
+use e2e::{expect, host_shell};
 
 use super::disks::NOTICE;
 
@@ -50,8 +50,7 @@ pub fn migrate() -> Result<()> {
 
     client.text(&["upgrade", &format!("{today}/single/single.update"), "--node=s1"])?;
     status(client, NOTICE)?;
-    let reset = client.text(&["reset", "s1", "--force", "--yes"]);
-    ensure!(reset.as_ref().is_err_and(|error| error.to_string().contains("LUKS2 header")), "{reset:?}");
+    expect::error(client.text(&["reset", "s1", "--force", "--yes"]), "LUKS2 header")?;
     client.text(&["reboot", "--node=s1", "--force"])?;
     cluster.wait_for_line("s1", &["migrating its disks"], 0, TIMEOUT)?;
     ensure!(checksum()? == before, "the migration has changed the file");

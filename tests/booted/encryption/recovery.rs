@@ -11,7 +11,7 @@ use e2e::commands::{apply, run, status};
 use e2e::console::UP;
 use e2e::disk_scene::{Files, damage_sector};
 use e2e::disk_steps::{BY_OPERATOR, PLAIN, Step, Walk};
-use e2e::site_tools;
+use e2e::{expect, site_tools};
 use image_format::disk::{self, DATA, STATE};
 
 /// The partition of DATA begins this much earlier than in a plain machine.
@@ -40,8 +40,7 @@ pub fn damage() -> Result<()> {
     scene.start().and_then(|()| scene.settle())?;
     status(client, "the disks stay plain: /dev/ubda6 has an unreadable sector at 400 MiB")?;
     let rotation = cli::run(["cluster", "rotate", "disk-recovery", &text(&files.setup.path("cluster"))]);
-    let expected = "the old key may still open some disks (lb1: its disks are plain";
-    ensure!(rotation.as_ref().is_err_and(|error| error.to_string().contains(expected)), "{rotation:?}");
+    expect::error(rotation, "the old key may still open some disks (lb1: its disks are plain")?;
 
     scene.stop()?;
     File::options().write(true).open(disk)?.write_all_at(&[7; 4096], disk::start(&DATA))?;
@@ -112,5 +111,6 @@ pub fn headers() -> Result<()> {
     let is_complete =
         ["back up secrets.toml", "the old key may still open"].iter().all(|it| printed.contains(it));
     ensure!(!rotation.status.success() && is_complete, "{printed}");
+    ensure!(String::from_utf8_lossy(&rotation.stdout).contains("lb1"), "{rotation:?}");
     opens(cluster).context("the disk that has missed a rotation").map(drop)
 }

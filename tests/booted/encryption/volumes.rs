@@ -3,16 +3,16 @@
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use e2e::api::Client;
 use e2e::cli::{self, text};
 use e2e::cluster::Cluster;
 use e2e::commands::status;
 use e2e::descriptions::encrypted;
 use e2e::disks::blank;
-use e2e::host_shell;
 use e2e::tang::Tang;
 use e2e::wait::{self, TIMEOUT};
+use e2e::{expect, host_shell};
 use image_format::disk::{self, DATA};
 
 pub fn test() -> Result<()> {
@@ -40,10 +40,8 @@ pub fn test() -> Result<()> {
     // First only the key slot, which follows two copies of the metadata.
     for damage in ["seek=8 count=1", "count=112"] {
         host_shell::run(cluster, &format!("dd if=/dev/zero of=/proc/1/root/dev/ubdd1 bs=4K {damage}"))?;
-        let reset = client.text(&["reset", "s1", "--force", "--yes"]);
-        let is_refused =
-            reset.as_ref().is_err_and(|error| error.to_string().contains("no intact LUKS2 header"));
-        ensure!(is_refused, "{damage}: {reset:?}");
+        expect::error(client.text(&["reset", "s1", "--force", "--yes"]), "no intact LUKS2 header")
+            .context(damage)?;
     }
     // The agent writes the header again, and a rotation waits for that.
     cli::run(["cluster", "rotate", "disk-recovery", &text(&cluster.files())])?;

@@ -44,7 +44,7 @@ pub fn trials() -> Vec<Trial> {
         ]
     };
     let conversion = shared::alone("ipv6::a_running_cluster_becomes_dual_stack_and_grows", conversion::run);
-    // The shared cluster keeps the Node of a member that is off, whose pods never get ready.
+    // The pool test leaves a switched-off Node in the shared cluster. Pods on that Node never become ready.
     let lost_worker = shared::alone("ipv6::only::connections_avoid_a_lost_worker", lost_worker);
     ["dual", "only"].into_iter().flat_map(all).chain([lost_worker, conversion]).collect()
 }
@@ -154,9 +154,10 @@ fn lost_worker() -> Result<()> {
     let servers = Servers::start(&application, ["w1", "w2", "w2"])?;
     servers.client("connecting", "w2", "two")?;
     let [share] = servers.measure([("connecting", "two")], || cluster.power("kill", "w1"))?;
+    cluster.power("start", "w1")?;
     println!("good and all attempts: {share:?}");
     ensure!(share.percent() >= 99.0, "{share:?}");
-    Ok(())
+    machine_up(cluster, "w1")
 }
 
 fn member(cluster: &Cluster) -> Result<()> {

@@ -103,7 +103,7 @@ fn identities(cluster: &Cluster) -> Result<Vec<Value>> {
 }
 
 fn one_machine(scene @ Scene { cluster, .. }: &Scene) -> Result<()> {
-    changes::edit(&scene.cluster, &[("10.77.0.12", "10.77.0.22")])?;
+    changes::edit(cluster, &[("10.77.0.12", "10.77.0.22")])?;
     ensure!(scene.refusal(&["apply"])?.contains("slipway cluster move"));
     ensure!(scene.refusal(&["move"])?.contains("The others keep running"));
     // As after a pull from git: no list has the machine's old address.
@@ -118,10 +118,7 @@ fn one_machine(scene @ Scene { cluster, .. }: &Scene) -> Result<()> {
 }
 
 fn swapped(scene @ Scene { cluster, .. }: &Scene) -> Result<()> {
-    changes::edit(
-        &scene.cluster,
-        &[("0.10\"", "first"), ("0.11\"", "0.10\""), ("10.77.first", "10.77.0.11\"")],
-    )?;
+    changes::edit(cluster, &[("0.10\"", "first"), ("0.11\"", "0.10\""), ("10.77.first", "10.77.0.11\"")])?;
     let mut command = cli::command(["cluster", "move", "--reboot", "--yes", &text(&cluster.files())])?;
     let mut moving = Process(command.stdout(Stdio::piped()).spawn()?);
     let mut lines = BufReader::new(moving.0.stdout.take().context("reading the output")?).lines();
@@ -144,7 +141,7 @@ fn other_subnet(scene @ Scene { cluster, options, .. }: &Scene) -> Result<()> {
     let volume = "{apiVersion: v1, kind: PersistentVolume, metadata: {name: share}, spec: {capacity: {storage: 1Gi}, \
                   accessModes: [ReadWriteMany], nfs: {server: 10.77.0.5, path: /}}}";
     cluster.apply(&format!("---\n{volume}"))?;
-    changes::edit(&scene.cluster, &[("10.77.0.", "10.88.0.")])?;
+    changes::edit(cluster, &[("10.77.0.", "10.88.0.")])?;
     let preview = changes::change(cluster, &["move", "--dry-run"])?;
     for line in
         ["s3: 10.77.0.22 -> 10.88.0.22", "10.77.0.5 in persistentvolumes/share", "kubeconfigs of other users"]
