@@ -41,6 +41,7 @@ pub mod policies;
 pub mod pools;
 pub mod postgres;
 pub mod process;
+pub mod qemu_wrapper;
 pub mod rolling_upgrade;
 pub mod scanner;
 pub mod shared;

@@ -13,6 +13,7 @@ use e2e::disk_scene::{Files, MIRROR};
 use e2e::disk_steps::{BY_OPERATOR, PLAIN, Step, Walk};
 use e2e::earlier_release::Release;
 use e2e::machine::copy;
+use e2e::qemu_wrapper;
 use e2e::shared::alone;
 use e2e::wait::TIMEOUT;
 use image_format::disk_record::{self, SECOND_LAYOUT};
@@ -44,7 +45,12 @@ pub fn trials() -> Vec<Trial> {
         trial("encrypted", "", BY_OPERATOR),
         trial("mirrored", MIRROR, PLAIN),
         trial("encrypted_and_mirrored", MIRROR, BY_OPERATOR),
-        alone("earlier_releases::disks::a_newer_stick_replaces_the_system_of_fa05ca76", stick),
+        alone("earlier_releases::disks::a_newer_stick_replaces_the_system_of_fa05ca76", || {
+            reinstall("iso", "usb")
+        }),
+        alone("earlier_releases::disks::a_newer_pxe_image_replaces_the_system_of_fa05ca76", || {
+            reinstall("pxe", "pxe")
+        }),
         alone("earlier_releases::disks::encrypted_volumes_of_fa05ca76_migrate", volumes::migrate),
         loss("cuts", &[Step::PowerCut; 40]),
         loss("copy", &[Step::Snapshot, Step::Writes, Step::OlderCopy(0)]),
@@ -126,13 +132,17 @@ fn phase_of(disk: &Path) -> Result<u8> {
     })
 }
 
-fn stick() -> Result<()> {
-    let mut files = old_machine("stick", "install = true", PLAIN)?;
+fn reinstall(artifact: &str, medium: &str) -> Result<()> {
+    let mut files = old_machine(medium, "install = true", PLAIN)?;
     let synced = files.boot(&["a"]).and_then(|scene| scene.stop().and_then(|()| scene.check_data()))?;
-    files.build("iso", "today")?;
+    files.build(artifact, "today")?;
     let (disk, old_images) = (&files.setup.path("a"), files.setup.path("images"));
-    files.setup.use_images(files.setup.path("iso-today"));
-    let machine = files.setup.boot_by_firmware(&[disk], &["--boot=usb", "--firmware=bios", "--lab-only"])?;
+    files.setup.use_images(files.setup.path(&format!("{artifact}-today")));
+    // The lab puts disks before the network. An operator chooses the network in the firmware's boot menu.
+    let [qemu, _] = &qemu_wrapper::options(&files.setup, r#""${@/serial=disk0,bootindex=0/serial=disk0}""#)?;
+    let mut options = vec!["--boot", medium, "--firmware=bios", "--lab-only"];
+    options.extend((medium == "pxe").then_some(qemu.as_str()));
+    let machine = files.setup.boot_by_firmware(&[disk], &options)?;
     let started = machine.wait_for_line(&["machine: started"], 0)?;
     machine.wait_for_line(&["replacing the older system on /dev/vda"], 0)?;
     machine.wait_for_line(&["installed on /dev/vda"], 0)?;

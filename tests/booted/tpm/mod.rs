@@ -1,8 +1,7 @@
 //! swtpm and OVMF with Secure Boot.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -13,7 +12,7 @@ use e2e::descriptions::{self, encrypted};
 use e2e::disks::{blank, resize};
 use e2e::machine::Setup;
 use e2e::shared::alone;
-use e2e::{lab_files, versions};
+use e2e::{lab_files, qemu_wrapper, versions};
 use image_format::disk::{self, ESP, SLOT_B};
 use libtest_mimic::Trial;
 use nix::sys::signal::{Signal, kill};
@@ -117,23 +116,9 @@ fn installation(medium: &str) -> Result<()> {
 
 /// Options of `slipway lab up` for a QEMU that also reads the file `options`.
 fn with_more_options(setup: &Setup) -> Result<[String; 2]> {
-    let (script, options) = (setup.path("qemu"), setup.path("options"));
+    let options = setup.path("options");
     fs::write(&options, "")?;
-    fs::write(
-        &script,
-        format!(
-            "#!/bin/sh\nexec {:?} --root {:?} lab qemu -- $(cat {options:?}) \"$@\"\n",
-            cli::path()?,
-            cli::root()
-        ),
-    )?;
-    fs::set_permissions(&script, Permissions::from_mode(0o755))?;
-    symlink("/bin/true", setup.path("qemu-img"))?;
-    let shared = cli::run(["lab", "qemu", "--", "-L", "help"])?;
-    Ok([
-        format!("--qemu={}", text(&script)),
-        format!("--ovmf={}/../OVMF", shared.lines().next().context("finding the firmware")?),
-    ])
+    qemu_wrapper::options(setup, &format!("$(cat {options:?}) \"$@\""))
 }
 
 /// Gives the lab's certificate another owner in one of the firmware's databases.
