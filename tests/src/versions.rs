@@ -1,10 +1,11 @@
 //! Updates for a load balancer, with or without a fault.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
-use crate::checkout::{change_file, change_profile, copy_checkout};
+use crate::checkout::{change_file, copy_checkout};
 use crate::cli::text;
 use crate::commands::slipway;
 use crate::machine::Setup;
@@ -31,8 +32,10 @@ pub const IN_SLOT: &str = "/fault";
 pub fn faulty(setup: &Setup, fault: &str, place: &str) -> Result<PathBuf> {
     changed(setup, |checkout| {
         change_file(checkout, "init/src/main.rs", FAULTS.lines().next().unwrap_or_default(), FAULTS)?;
-        let file = format!("[[files.text]]\npath = \"{place}\"\ntext = \"{fault}\"\n\n[[files.text]]");
-        change_profile(checkout, "components/skeleton/component.toml", "[[files.text]]", &file)
+        let path = checkout.join("profiles/components/skeleton/component.toml");
+        let skeleton = fs::read_to_string(&path).context("reading the skeleton")?;
+        fs::write(&path, format!("{skeleton}\n[[files.text]]\npath = \"{place}\"\ntext = \"{fault}\"\n"))
+            .context("adding the fault to the skeleton")
     })
 }
 
