@@ -26,6 +26,9 @@ pub struct Args {
     /// Also measure the image of this commit, such as fa05ca76, with today's lab and kernel
     #[arg(long, value_name = "COMMIT")]
     beside: Option<String>,
+    /// Measure only this kind of disks
+    #[arg(long, value_parser = ["plain", "encrypted", "mirrored"])]
+    only: Option<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -36,7 +39,10 @@ pub fn run(args: &Args) -> Result<()> {
     let earlier =
         args.beside.as_deref().map(|commit| Release::build(commit).map(|it| (commit, it))).transpose()?;
     let sides = earlier.iter().map(|(commit, release)| (*commit, Some(release))).chain([("", None)]);
-    for (name, setting) in [("plain", ""), ("encrypted", &encrypted), ("mirrored", "mirror.size = '5 GiB'")] {
+    let kinds = [("plain", ""), ("encrypted", &encrypted), ("mirrored", "mirror.size = '5 GiB'")];
+    for (name, setting) in
+        kinds.into_iter().filter(|(name, _)| args.only.as_ref().is_none_or(|it| it == name))
+    {
         for (commit, release) in sides.clone() {
             let figures = boot(setting, &tang, release).and_then(|()| measure(args.runs.max(1)));
             let down = output(&["lab", "down", LAB]);
@@ -109,7 +115,7 @@ fn measure(runs: usize) -> Result<Value> {
     fs::write(path("writes.json"), String::from_iter((0..WRITES).map(object)))?;
     let kubectl = |words: &[&str]| output(&[&["lab", "kubectl", LAB, "--"], words].concat());
     let metrics = || kubectl(&["get", "--raw", "/api/v1/nodes/s1:2381/proxy/metrics"]);
-    let [mut boots, mut syncs, mut commits] = [(); 3].map(|()| Vec::new());
+    let [mut boots, mut syncs, mut commits] = [(); 3].map(|()| Vec::<f64>::new());
     for run in 1..=runs {
         output(&["reboot", "--force", "--node", &format!("{LAB}/s1")])?;
         boots.push(wait::until("the machine is up", TIMEOUT, || {
@@ -124,6 +130,7 @@ fn measure(runs: usize) -> Result<Value> {
             all.push(mean_ms(name, &before, &after).with_context(|| format!("finding etcd's {name}"))?);
         }
     }
+    eprintln!("boots {boots:.1?} s, fsyncs {syncs:.2?} ms, commits {commits:.2?} ms");
     Ok(json!({ "boot-seconds": median(boots), "wal-fsync-ms": median(syncs), "commit-ms": median(commits) }))
 }
 
