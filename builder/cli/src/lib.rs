@@ -14,6 +14,7 @@ pub mod config;
 mod context;
 pub mod fetch;
 mod freshness;
+pub mod help;
 pub mod inspect;
 pub mod keys;
 #[cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
@@ -38,7 +39,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     format!("{}{}", env!("CARGO_PKG_VERSION"), commit.unwrap_or_default())
 });
 
-/// Builds images for Kubernetes machines, boots them as a cluster, and operates the machines.
+/// Build immutable OS images for Kubernetes machines, boot them as a cluster, and operate it.
 #[derive(Debug, Parser)]
 #[command(name = "slipway", version = VERSION.as_str(), propagate_version = true)]
 pub struct Cli {
@@ -73,7 +74,7 @@ struct Global {
 enum Verb {
     /// Pin the newest fixes of Debian, Kubernetes, etcd, containerd and runc
     Lock(lock::Args),
-    /// Download sources, or carry them in a file to a site without internet
+    /// Download sources, or bundle them for an air-gapped site
     Fetch(fetch::Args),
     /// Build images, kernels and tools
     Build(build::Args),
@@ -85,7 +86,7 @@ enum Verb {
     Inspect(inspect::Args),
     /// Create the keys that sign machine configs and boot loaders
     Keys(keys::Args),
-    /// Create a cluster's secrets and signed machine configs
+    /// Create a cluster from its description, and apply changes to it
     Cluster(cluster::Args),
     /// Sign, verify and show machine configs
     Config(config::Args),

@@ -2,16 +2,13 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
-use slipway::Cli;
-
 fn main() -> ExitCode {
     // The first processes of a build sandbox are this program.
     #[cfg(target_os = "linux")]
     if let Some(code) = images::sandbox::entry::entered() {
         return code;
     }
-    let cli = Cli::parse();
+    let cli = slipway::help::parse();
     let context = cli.context();
     context.start_logging();
     let outcome = if cli.only_prints() { slipway::die_of_broken_pipe() } else { Ok(()) };

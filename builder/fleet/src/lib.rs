@@ -3,6 +3,7 @@
 pub mod changes;
 pub mod cloud;
 pub mod cluster;
+pub mod health;
 pub mod kubernetes;
 pub mod monitor;
 pub mod node;

@@ -36,6 +36,7 @@ pub fn trials() -> Vec<Trial> {
         trial("logs_of_services_and_the_kernel_can_be_searched", logs),
         trial("prometheus_can_parse_the_metrics", metrics),
         trial("stopped_and_restarted_services_are_explained_and_recorded", stop_and_start),
+        trial("health_fails_while_a_service_is_stopped", health),
         trial("commands_that_change_machines_need_a_target", targets),
         trial("a_held_service_does_not_change_until_it_is_released", hold),
         trial("only_allowed_signals_reach_a_service", signal),
@@ -78,6 +79,22 @@ fn up(shared: &Shared) -> Result<()> {
     for (machine, role) in MACHINES {
         let row = table.lines().find(|line| line.starts_with(machine));
         ensure!(row.is_some_and(|row| row.contains(role) && row.contains(" up ")), "{table}");
+    }
+    Ok(())
+}
+
+fn health(shared: &Shared) -> Result<()> {
+    let client = admin(shared);
+    client.text(&["health", "--wait"])?;
+    for (machine, name, check) in [(WORKER, "kubelet", "machines"), ("etcd1", "etcd", "etcd")] {
+        client.text(&["services", "stop", name, "--node", machine])?;
+        let output = client.attempt(&["health"])?;
+        client.text(&["services", "start", name, "--node", machine])?;
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let has_failed =
+            |line: &str| line.split_whitespace().take(3).eq([check, "FAILED", &format!("{machine}:")]);
+        ensure!(output.status.code() == Some(1) && printed.lines().any(has_failed), "{output:?}");
+        client.text(&["health", "--wait"])?;
     }
     Ok(())
 }

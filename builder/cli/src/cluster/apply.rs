@@ -31,7 +31,7 @@ pub struct Args {
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    let directory = &args.cluster.directory;
+    let directory = args.cluster.directory.path()?;
     if args.dry_run && !args.rehearsal.rehearse && git::is_encrypted(directory) && !age_file::may_have_key() {
         context.progress.note("without an age key, only changes of the description and its files are shown");
         print(&Review::without_secrets(directory, &context.catalog()?, args.reset)?, context);

@@ -1,7 +1,5 @@
 //! `slipway cluster encrypt` and `unpack`: a cluster's directory in git.
 
-use std::path::PathBuf;
-
 use anyhow::{Result, ensure};
 use fleet::changes::{Encryption, Signer};
 use fleet::cluster::age_file::Recipients;
@@ -32,9 +30,8 @@ pub struct Args {
 
 #[derive(Debug, clap::Args)]
 pub struct UnpackArgs {
-    /// Directory of the cluster
-    #[arg(value_name = "DIR", env = "SLIPWAY_CLUSTER")]
-    directory: PathBuf,
+    #[command(flatten)]
+    directory: super::DirectoryArg,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
@@ -44,7 +41,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     // Not quoted, because it may be a private key.
     ensure!(add.len() == args.add.len(), "--add needs a name and a key, such as --add ann=age1…");
     let encryption = Encryption { add: &add, remove: &args.remove, moves_passwords: args.move_passwords };
-    let directory = &args.cluster.directory;
+    let directory = args.cluster.directory.path()?;
     let is_set_up = git::is_set_up(directory);
     if is_set_up && add.is_empty() && args.remove.is_empty() && !args.move_passwords {
         print(&read_secrets(directory)?.recipients, context);
@@ -79,7 +76,8 @@ fn print(recipients: &Recipients, context: &Context) {
     }
 }
 
-pub(super) fn unpack(UnpackArgs { directory }: &UnpackArgs, context: &Context) -> Result<()> {
+pub(super) fn unpack(args: &UnpackArgs, context: &Context) -> Result<()> {
+    let directory = args.directory.path()?;
     ensure!(
         git::is_encrypted(directory),
         "{} is no encrypted cluster, so there is nothing to unpack",

@@ -1,6 +1,7 @@
 //! `slipway cluster`: creates, changes and renews clusters and their credentials.
 
 mod apply;
+mod directory_arg;
 mod encrypt;
 mod example;
 mod kubeconfig;
@@ -26,6 +27,7 @@ use jiff::Timestamp;
 use machine_config::MachineName;
 use serde_json::{Value, json};
 
+use self::directory_arg::DirectoryArg;
 use crate::Context;
 use crate::lab::place::{NoLab, Place, marked};
 use crate::lab::running;
@@ -44,9 +46,9 @@ enum Verb {
     Example(example::Args),
     /// Create secrets, an admin kubeconfig and a signed config for each machine
     New(New),
-    /// Give machines the configs that an edited cluster.toml asks for
+    /// Apply an edited cluster.toml to the running machines
     Apply(apply::Args),
-    /// Give machines the other addresses of an edited cluster.toml. They keep their Nodes, volumes and members of etcd
+    /// Move machines to the new addresses in cluster.toml, keeping their Nodes, volumes and etcd members
     Move(moving::Args),
     /// Renew all configs, the administrator's certificates and the nodes' join tokens
     Renew(renew::Args),
@@ -65,9 +67,8 @@ enum Verb {
 /// The cluster and the key of verbs that change it.
 #[derive(Debug, clap::Args)]
 struct ClusterArgs {
-    /// Directory of the cluster
-    #[arg(value_name = "DIR", env = "SLIPWAY_CLUSTER")]
-    directory: PathBuf,
+    #[command(flatten)]
+    directory: DirectoryArg,
     /// Signing key. Default: ~/.config/slipway/keys/config.key
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
@@ -78,7 +79,7 @@ struct ClusterArgs {
 impl ClusterArgs {
     /// A lab's copy gets the edits of the named directory.
     fn place(&self, context: &Context) -> Result<Place> {
-        let place = Place::of_directory(&self.directory, self.no_lab)?;
+        let place = Place::of_directory(self.directory.path()?, self.no_lab)?;
         if let Some(original) = &place.original {
             Described::read(original, &context.catalog()?)?.write(&place.directory)?;
         }
@@ -270,7 +271,10 @@ fn client(args: &Client, context: &Context) -> Result<()> {
         println!("{client}");
     } else {
         let directory = directory.display();
-        println!("{name} is {} for {days} days: slipway --cluster {directory} --identity {name}", args.role);
+        println!(
+            "{name} is {} for {days} days: slipway status --cluster {directory} --identity {name}",
+            args.role
+        );
     }
     Ok(())
 }

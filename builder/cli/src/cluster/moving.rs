@@ -46,7 +46,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let options =
         MoveOptions { at: args.at.iter().cloned().collect(), reboots: args.reboot, is_forced: args.force };
     let planned =
-        Inventory::of(&directory::read_plan(&args.cluster.directory, &context.catalog()?)?).machines;
+        Inventory::of(&directory::read_plan(args.cluster.directory.path()?, &context.catalog()?)?).machines;
     let named = options.at.values().copied();
     let planned = planned.iter().map(|machine| SocketAddr::new(machine.address, node_api::PORT));
     running::forward(&args.cluster.place(context)?.directory, planned.chain(named))?;

@@ -40,7 +40,7 @@ impl Args {
             let (images, key) =
                 (self.rehearse_from.clone().unwrap_or_else(|| IMAGES.into()), args.key.as_deref());
             if self.rehearse_from.is_none() {
-                let lock = |build: &mut _| build::use_lock(build, &args.directory);
+                let lock = |build: &mut _| build::use_lock(build, args.directory.path()?);
                 build_for_rehearsal(&before.plan, minor.as_deref(), &images, context, lock)?;
             }
             let surplus = before.surplus_workers(&after)?;

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use node_api::Verb;
 use node_api::reply::{AuditEntry, AuditLog};
 
+use super::named::Named;
 use super::show;
 use super::style::Severity;
 use super::table::Cell;
@@ -18,7 +19,7 @@ pub struct Args {
     #[arg(long, value_name = "N")]
     tail: Option<usize>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 const HEAD: [&str; 6] = ["TIME", "CLIENT", "FROM", "REQUEST", "OUTCOME", "DETAILS"];

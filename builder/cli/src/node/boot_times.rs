@@ -5,6 +5,7 @@ use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::{Boot, ServiceBoot};
 
+use super::named::Named;
 use super::services::state;
 use super::show;
 use super::style::Severity;
@@ -15,7 +16,7 @@ use crate::Context;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 /// The durations follow each other: dependencies, exec, readiness. CHAIN numbers the critical chain.

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use node_api::Verb;
 use node_api::reply::{Certificate, Certificates};
 
+use super::named::Named;
 use super::show;
 use super::style::Severity;
 use super::table::Cell;
@@ -15,7 +16,7 @@ use crate::Context;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 const HEAD: [&str; 4] = ["CERTIFICATE", "DAYS LEFT", "EXPIRES", "RENEWED BY"];

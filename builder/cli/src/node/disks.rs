@@ -5,6 +5,7 @@ use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::{Disk, DiskHealth, Disks};
 
+use super::named::Named;
 use super::show::{self, bytes};
 use super::table::Cell;
 use super::target_args::TargetArgs;
@@ -13,7 +14,7 @@ use crate::Context;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 const HEAD: [&str; 9] = ["NAME", "SIZE", "HOLDS", "USED BY", "MODEL", "SERIAL", "READ", "WRITTEN", "HEALTH"];

@@ -4,6 +4,7 @@ use anyhow::Result;
 use node_api::Verb;
 
 use super::logs::Filter;
+use super::named::Named;
 use super::target_args::TargetArgs;
 use crate::Context;
 
@@ -12,7 +13,7 @@ pub struct Args {
     #[command(flatten)]
     filter: Filter,
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {

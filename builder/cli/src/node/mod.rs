@@ -18,8 +18,10 @@ mod etcd;
 mod events;
 mod explain;
 mod force;
+mod health;
 mod logs;
 mod mounts;
+mod named;
 mod network;
 mod out_of_service;
 mod pool;
@@ -79,10 +81,12 @@ impl Failed {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Show the versions on machines.
+    /// Show the versions on machines, or of this program without a cluster.
     Version(version::Args),
     /// Show each machine's stage, services, alarms, memory and load.
     Status(status::Args),
+    /// Exit with 0 only if machines, etcd, the API, Nodes and DNS work.
+    Health(health::Args),
     /// List services, or control one.
     Services(services::Args),
     /// Print the logs of services, the kernel and PID 1.
@@ -99,9 +103,9 @@ pub enum Verb {
     Mounts(mounts::Args),
     /// List disks with their contents and partitions.
     Disks(disks::Args),
-    /// Clear a disk, or get the keys of an encrypted one.
+    /// Wipe a disk, adopt a volume, or export the keys of an encrypted disk.
     Disk(disk::Args),
-    /// Unlock the encrypted disks of machines with the cluster's recovery key.
+    /// Unlock encrypted disks with the cluster's recovery key.
     Unlock(unlock::Args),
     /// Show links, addresses, routes, resolvers and the DHCP lease.
     Network(network::Args),
@@ -113,7 +117,7 @@ pub enum Verb {
     Audit(audit::Args),
     /// Show each change with its operator and time.
     AuditLog(audit_log::Args),
-    /// Write an archive for a bug report, with known secrets removed.
+    /// Write a support bundle for a bug report, with known secrets removed.
     Support(support::Args),
     /// Check the network from machines, or between all of them.
     Probe(probe::Args),
@@ -121,25 +125,25 @@ pub enum Verb {
     Capture(capture::Args),
     /// Print a file or list a directory of machines.
     Read(read::Args),
-    /// Run an image on a machine with all privileges, if its config allows that.
+    /// Run a privileged debug container, if the machine's config allows it.
     Debug(debug::Args),
     /// Show, back up, restore and maintain etcd.
     Etcd(etcd::Args),
-    /// Reboot machines. With --all, one after another, so that the cluster keeps working.
+    /// Reboot machines. With --all, do a rolling reboot.
     Reboot(power::RebootArgs),
-    /// Shut machines down. With --all, in order and after a snapshot, so that power alone starts the cluster again.
+    /// Shut machines down. With --all, save a snapshot and stop them in order.
     Shutdown(power::ShutdownArgs),
-    /// Declare a machine as switched off, so that all its pods run elsewhere, also those of StatefulSets.
+    /// Mark a machine as powered off, so that even its StatefulSet pods move.
     OutOfService(out_of_service::Args),
     /// List, approve and remove the members of pools.
     Pool(pool::Args),
     /// Return a machine to the state before its first config.
     Reset(reset::Args),
-    /// Upgrade machines. A machine that is not healthy afterwards rolls back by itself.
+    /// Upgrade machines, with an automatic rollback if one is unhealthy.
     Upgrade(upgrade::Args),
     /// Roll back to the version before the last upgrade.
     Rollback(rollback::Args),
-    /// Watch machines, services, logs and events, on the terminal or in a browser.
+    /// Watch machines, logs and events in the terminal or a browser.
     Dashboard(dashboard::Args),
 }
 
@@ -147,6 +151,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<()> {
     match verb {
         Verb::Version(args) => version::run(&args, context),
         Verb::Status(args) => status::run(&args, context),
+        Verb::Health(args) => health::run(&args, context),
         Verb::Services(args) => services::run(&args, context),
         Verb::Logs(args) => logs::run(&args, context),
         Verb::Events(args) => events::run(&args, context),

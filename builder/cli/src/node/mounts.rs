@@ -5,6 +5,7 @@ use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::{Mount, Mounts};
 
+use super::named::Named;
 use super::show::{self, bytes};
 use super::target_args::TargetArgs;
 use crate::Context;
@@ -12,7 +13,7 @@ use crate::Context;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 const HEAD: [&str; 6] = ["TARGET", "SOURCE", "TYPE", "SIZE", "AVAILABLE", "OPTIONS"];

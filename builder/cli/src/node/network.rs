@@ -5,6 +5,7 @@ use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::Network;
 
+use super::named::Named;
 use super::show::{self, bytes};
 use super::style::Severity;
 use super::table::Cell;
@@ -14,7 +15,7 @@ use crate::Context;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {

@@ -16,6 +16,7 @@ use node_api::request::EndRequest;
 use serde_json::{Value, json};
 
 use super::force::ForceArg;
+use super::named::{MACHINES, Named};
 use super::show::{self, duration};
 use super::style::Severity;
 use super::table::Cell;
@@ -34,7 +35,7 @@ pub struct Args {
     #[command(flatten)]
     force: ForceArg,
     #[command(flatten)]
-    target: ChangeArgs,
+    target: Named<ChangeArgs>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -58,13 +59,13 @@ pub struct RebootArgs {
 #[derive(Debug, clap::Args)]
 pub struct ShutdownArgs {
     /// Finish in this time, such as 120s or 5m, with --all. For a UPS: waits for no lock, and kills what stops too slowly
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["node", "now"], value_parser = time)]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["node", MACHINES, "now"], value_parser = time)]
     within: Option<Duration>,
     #[command(flatten)]
     end: Args,
 }
 
-fn time(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn time(text: &str) -> Result<Duration, &'static str> {
     let time = machine_config::span::parse(text).or_else(|| text.parse().ok().map(SignedDuration::from_secs));
     let time = time.filter(|time| (10..=86_400).contains(&time.as_secs()));
     time.map(|time| time.unsigned_abs()).ok_or("expected a time from 10s to 24h, such as 120s")

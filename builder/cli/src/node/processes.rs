@@ -5,6 +5,7 @@ use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::{Process, Processes};
 
+use super::named::Named;
 use super::show::{self, bytes, duration};
 use super::target_args::TargetArgs;
 use crate::Context;
@@ -18,7 +19,7 @@ pub struct Args {
     #[arg(long)]
     service: Option<String>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 const HEAD: [&str; 8] = ["PID", "PARENT", "USER", "S", "SERVICE", "MEMORY", "CPU", "COMMAND"];

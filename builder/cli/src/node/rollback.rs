@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::confirm::confirm;
 use super::force::ForceArg;
+use super::named::Named;
 use super::target_args::ChangeArgs;
 use super::upgrade::report;
 use super::{preview, print, runtime};
@@ -33,7 +34,7 @@ pub struct Args {
     #[command(flatten)]
     force: ForceArg,
     #[command(flatten)]
-    target: ChangeArgs,
+    target: Named<ChangeArgs>,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {

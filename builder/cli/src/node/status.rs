@@ -6,6 +6,7 @@ use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::{Alarm, Stage, Status, TrialPhase};
 
+use super::named::Named;
 use super::show::{self, bytes, duration};
 use super::style::Severity;
 use super::table::Cell;
@@ -16,7 +17,7 @@ use crate::Context;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 const BEHIND: &str = "this directory is behind";

@@ -7,6 +7,7 @@ use fleet::support::Support;
 use jiff::Timestamp;
 use serde_json::json;
 
+use super::named::Named;
 use super::show::bytes;
 use super::target_args::TargetArgs;
 use super::{print, runtime};
@@ -18,7 +19,7 @@ pub struct Args {
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {

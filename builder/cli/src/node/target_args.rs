@@ -46,6 +46,18 @@ pub struct ChangeArgs {
     target: TargetArgs,
 }
 
+impl Extend<MachineName> for TargetArgs {
+    fn extend<I: IntoIterator<Item = MachineName>>(&mut self, names: I) {
+        self.node.extend(names);
+    }
+}
+
+impl Extend<MachineName> for ChangeArgs {
+    fn extend<I: IntoIterator<Item = MachineName>>(&mut self, names: I) {
+        self.target.extend(names);
+    }
+}
+
 impl ChangeArgs {
     pub(super) fn target(&self) -> Result<&TargetArgs> {
         if !self.all && self.target.node.is_empty() {
@@ -230,12 +242,16 @@ impl TargetArgs {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "no cluster is selected: name its directory with --cluster or SLIPWAY_CLUSTER, or boot a lab with slipway lab up"
+)]
+pub(super) struct NoCluster;
+
 fn only<'a>(labs: &[&'a ClusterLab]) -> Result<&'a ClusterLab> {
     match labs {
         [only] => Ok(only),
-        [] => bail!(
-            "no cluster is selected: name its directory with --cluster or SLIPWAY_CLUSTER, or boot a lab with slipway lab up"
-        ),
+        [] => bail!(NoCluster),
         several => {
             let lines: Vec<String> = several
                 .iter()

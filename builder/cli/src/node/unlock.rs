@@ -10,6 +10,7 @@ use progress::{Amount, Outcome};
 use serde_json::json;
 
 use super::confirm::confirm;
+use super::named::Named;
 use super::target_args::ChangeArgs;
 use super::{Failed, is_failure, print, runtime};
 use crate::Context;
@@ -26,7 +27,7 @@ pub struct Args {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    target: ChangeArgs,
+    target: Named<ChangeArgs>,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
