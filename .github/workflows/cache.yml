@@ -1,4 +1,4 @@
-# Publishes the cache of components on GitHub Pages. docs/cache.md has the settings that the repository needs.
+# Publishes the cache of components on GitHub Pages. docs/develop/cache.md has the settings that the repository needs.
 name: cache
 
 on:

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/operating.md says how Prometheus reads the metrics.
+# Alerts for Prometheus. docs/operate/operating.md says how Prometheus reads the metrics.
 groups:
   - name: slipway
     rules:

@@ -33,7 +33,7 @@ pub fn install(cluster: &Cluster, routing: Routing) -> Result<()> {
         ("calico/cni:v3.28.5", json!({})),
         ("calico/kube-controllers:v3.28.5", json!({ "Entrypoint": ["/usr/bin/kube-controllers"], "User": "999" })),
     ])?;
-    // The changes of docs/workloads.md.
+    // The changes of docs/configure/workloads.md.
     let (file, tunnel) = match routing {
         Routing::Vxlan => ("calico-vxlan.yaml", (r#"value: "CrossSubnet""#, "value: Always")),
         Routing::Bgp => ("calico.yaml", (r#"value: "Always""#, "value: Never")),

@@ -1,4 +1,4 @@
-//! Scans machines of each role from every other role and from outside, and compares them with docs/ports.md.
+//! Scans machines of each role from every other role and from outside, and compares them with docs/reference/ports.md.
 
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
@@ -66,7 +66,7 @@ pub fn scan(cluster: &Cluster, family: Family) -> Result<()> {
         Ok(())
     })?;
     let differences = outcome?;
-    ensure!(differences.is_empty(), "differences from docs/ports.md:\n{}", differences.join("\n"));
+    ensure!(differences.is_empty(), "differences from docs/reference/ports.md:\n{}", differences.join("\n"));
     Ok(())
 }
 
@@ -130,7 +130,7 @@ impl Rule {
 }
 
 fn documented() -> Result<Vec<Rule>> {
-    let file = cli::root().join("docs/ports.md");
+    let file = cli::root().join("docs/reference/ports.md");
     let text = std::fs::read_to_string(&file).with_context(|| format!("reading {}", file.display()))?;
     let rows = text.lines().filter_map(|line| line.strip_prefix("| ")).skip(1);
     let words = |cell: &str| cell.split(',').map(|word| word.trim().to_owned()).collect::<Vec<_>>();

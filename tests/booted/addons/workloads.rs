@@ -1,4 +1,4 @@
-//! Ten machines with all add-ons, and the examples of docs/workloads.md on them.
+//! Ten machines with all add-ons, and the examples of docs/configure/workloads.md on them.
 
 use std::net::Ipv6Addr;
 
@@ -11,7 +11,7 @@ use libtest_mimic::{Failed, Trial};
 
 use super::{services, volumes};
 
-const PAGE: &str = include_str!("../../../docs/workloads.md");
+const PAGE: &str = include_str!("../../../docs/configure/workloads.md");
 const ADDONS: &str = r#"
 [addons.nfs]
 server = "10.96.0.200"

@@ -1,4 +1,4 @@
-//! Boots machines by firmware under QEMU, as real machines do, and one by the lab's boot loader. `docs/compatibility.md`
+//! Boots machines by firmware under QEMU, as real machines do, and one by the lab's boot loader. `docs/reference/compatibility.md`
 //! lists what the tests cover.
 //!
 //! Most boot a load balancer, the smallest role.

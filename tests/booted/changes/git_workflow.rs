@@ -1,4 +1,4 @@
-//! Two operators and a CI job follow docs/git.md, each with a home and a clone of their own.
+//! Two operators and a CI job follow docs/operate/git.md, each with a home and a clone of their own.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -10,7 +10,7 @@ use e2e::cli;
 use e2e::cluster::Cluster;
 
 const SINGLE: &str = include_str!("../../../profiles/examples/single.toml");
-const PAGE: &str = include_str!("../../../docs/git.md");
+const PAGE: &str = include_str!("../../../docs/operate/git.md");
 const REGISTRY: &str =
     "[[registry]]\nhost = 'registry.example'\ncredentials = { username = 'a', password = 'hunter2' }\n";
 

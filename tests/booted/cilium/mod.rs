@@ -20,7 +20,7 @@ const FILES: &str = r#"mkdir -p run var/lib/cilium && ln -s ../run var/run
     install "$1"/images/cilium/init-container.sh "$1"/plugins/cilium-cni/*.sh .
     install "$2" usr/bin/clang"#;
 
-/// The values of docs/workloads.md.
+/// The values of docs/configure/workloads.md.
 const DOCUMENTED: &str =
     "kubeProxyReplacement=true,k8sServiceHost=10.77.0.10,k8sServicePort=6443,ipam.mode=kubernetes";
 /// Our image has no Envoy, and emulated machines are slow.

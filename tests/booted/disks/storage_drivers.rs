@@ -47,7 +47,7 @@ fn boot() -> Result<(Cluster, TempDir)> {
         include_str!("../../../profiles/examples/single.toml").replace(" = true", " = false") + MORE;
     let options = ["--driver=uml", "--boot=disk", "--images", &images.path().to_string_lossy()];
     let cluster = Cluster::boot_made(&description, &options, |description, files| {
-        let blocks = include_str!("../../../docs/extensions.md").split("```");
+        let blocks = include_str!("../../../docs/configure/extensions.md").split("```");
         let example: String =
             blocks.filter_map(|block| block.strip_prefix("toml\n# greeting.toml")).collect();
         fs::write(Path::new(description).with_file_name("greeting.toml"), example)?;

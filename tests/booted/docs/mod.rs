@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use e2e::{cli, shared};
 use libtest_mimic::Trial;
+use walkdir::WalkDir;
 
 /// Starts of blocks that do not run here. Commands of cargo are tests themselves.
 const NOT_RUN: [&str; 2] = ["# needs hardware", "cargo xtask "];
@@ -24,10 +25,14 @@ struct Session {
 }
 
 const SESSIONS: [Session; 7] = [
-    Session { name: "a_cache_is_filled_and_used", before: "", pages: &["docs/cache.md"] },
-    Session { name: "pools_grow", before: "slipway keys new", pages: &["docs/pools.md", "docs/clouds.md"] },
+    Session { name: "a_cache_is_filled_and_used", before: "", pages: &["docs/develop/cache.md"] },
+    Session {
+        name: "pools_grow",
+        before: "slipway keys new",
+        pages: &["docs/configure/pools.md", "docs/platforms/clouds.md"],
+    },
     // `cargo xtask fresh` runs the README.
-    Session { name: "slipway_works_in_an_empty_directory", before: "", pages: &["docs/install.md"] },
+    Session { name: "slipway_works_in_an_empty_directory", before: "", pages: &["docs/start/install.md"] },
     Session {
         name: "a_cluster_is_operated",
         before: "slipway keys new
@@ -35,20 +40,24 @@ const SESSIONS: [Session; 7] = [
             slipway cluster new demo.toml --output my-cluster
             slipway lab up --cluster my-cluster",
         pages: &[
-            "docs/operating.md",
-            "docs/troubleshooting.md",
-            "docs/security.md",
-            "docs/etcd.md",
-            "docs/disks.md",
-            "docs/faults.md",
+            "docs/operate/operating.md",
+            "docs/operate/troubleshooting.md",
+            "docs/operate/security.md",
+            "docs/operate/etcd.md",
+            "docs/configure/disks.md",
+            "docs/develop/faults.md",
         ],
     },
     Session {
         name: "first_clusters_are_made",
         before: "",
-        pages: &["docs/first-cluster.md", "docs/virtual-machines.md"],
+        pages: &["docs/start/first-cluster.md", "docs/platforms/virtual-machines.md"],
     },
-    Session { name: "media_boot", before: "", pages: &["docs/boot-media.md", "docs/network-boot.md"] },
+    Session {
+        name: "media_boot",
+        before: "",
+        pages: &["docs/platforms/boot-media.md", "docs/platforms/network-boot.md"],
+    },
     Session {
         name: "a_cluster_is_upgraded",
         before: r#"slipway build single --artifact disk --component kernel-um --component kubectl
@@ -56,7 +65,7 @@ const SESSIONS: [Session; 7] = [
             printf '[system]\nkernel-arguments = ["audit=0"]\n' >> single.toml
             slipway cluster new single.toml --output my-cluster
             slipway lab up --cluster my-cluster --boot disk --driver uml"#,
-        pages: &["docs/upgrades.md"],
+        pages: &["docs/operate/upgrades.md"],
     },
 ];
 
@@ -70,10 +79,10 @@ pub fn trials() -> Vec<Trial> {
 }
 
 fn covered() -> Result<()> {
-    for entry in fs::read_dir(cli::root().join("docs")).context("listing the docs")? {
-        let page = format!("docs/{}", entry.context("listing the docs")?.file_name().display());
+    for entry in WalkDir::new(cli::root().join("docs")) {
+        let page = cli::text(entry.context("listing the docs")?.path().strip_prefix(cli::root())?);
         // The suite `addons` runs that page.
-        if page.ends_with(".md") && page != "docs/workloads.md" {
+        if page.ends_with(".md") && page != "docs/configure/workloads.md" {
             let has_test = SESSIONS.iter().any(|session| session.pages.contains(&page.as_str()));
             ensure!(
                 commands(&page)?.is_empty() != has_test,

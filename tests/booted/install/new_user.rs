@@ -61,7 +61,8 @@ fn installs() -> Result<()> {
         .args(compiled.iter().flat_map(|name| ["--component", name])))?;
     let key = &event(&filled, "result")?["key"];
 
-    let page = fs::read_to_string(cli::root().join("docs/install.md")).context("reading docs/install.md")?;
+    let page = fs::read_to_string(cli::root().join("docs/start/install.md"))
+        .context("reading docs/start/install.md")?;
     let block = page.split("```").find_map(|block| block.strip_prefix("sh\n"));
     let (up, down) =
         block.and_then(|block| block.split_once("slipway lab down")).context("finding the page's lab")?;

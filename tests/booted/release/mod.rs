@@ -24,7 +24,7 @@ pub fn on_qemu() -> Vec<Trial> {
     ]
 }
 
-/// The archives of a release, unpacked in one place as `docs/install.md` says.
+/// The archives of a release, unpacked in one place as `docs/start/install.md` says.
 struct Release {
     files: PathBuf,
     directory: tempfile::TempDir,

@@ -62,7 +62,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             if !args.remove.is_empty() {
                 context
                 .progress
-                .note("a removed key still opens older commits, and its owner's certificates still work: replace the secrets, see docs/security.md");
+                .note("a removed key still opens older commits, and its owner's certificates still work: replace the secrets, see docs/operate/security.md");
             }
             Ok(())
         },

@@ -89,7 +89,7 @@ impl ClusterArgs {
 
 #[derive(Debug, clap::Args)]
 struct New {
-    /// Description of the cluster in TOML. docs/cluster.md has all keys
+    /// Description of the cluster in TOML. docs/reference/cluster.md has all keys
     plan: PathBuf,
     /// Only check the description
     #[arg(long)]

@@ -58,7 +58,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     };
     let target: TargetArgs = cluster.select(Vec::new());
     let (fleet, runtime) = (target.fleet(context)?, runtime()?);
-    let pools = fleet.target.pools.as_ref().context("the cluster has no [[pool]]: see docs/pools.md")?;
+    let pools =
+        fleet.target.pools.as_ref().context("the cluster has no [[pool]]: see docs/configure/pools.md")?;
     let report = |name: &str, outcome: &str| match context.json {
         true => print::json(json!({ "machine": name, "outcome": outcome })),
         false => print::line(format_args!("{name}: {outcome}")),

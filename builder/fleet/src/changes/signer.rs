@@ -34,7 +34,7 @@ impl Cluster<'_> {
                 answer.map_err(|error| {
                     let what = match error.is::<Refused>() {
                         true => {
-                            "does not accept the key of --key, so nothing was changed: see docs/security.md"
+                            "does not accept the key of --key, so nothing was changed: see docs/operate/security.md"
                         }
                         false => "has not answered about the key of --key, so nothing was changed: try again",
                     };

@@ -1,4 +1,4 @@
-//! Checks the paths of `docs/ports.md` between the machines of a cluster.
+//! Checks the paths of `docs/reference/ports.md` between the machines of a cluster.
 
 mod diagnosis;
 mod plan;

@@ -59,7 +59,7 @@ pub(super) fn checks(cluster: &Cluster, from: &str, networks: &Networks<'_>) -> 
     found
 }
 
-/// The TCP ports of `docs/ports.md` that `from` must reach.
+/// The TCP ports of `docs/reference/ports.md` that `from` must reach.
 fn ports(cluster: &Cluster, from: &Machine, to: &Machine) -> Vec<(IpAddr, u16)> {
     let (is, has) = (|part| from.parts.contains(&part), |part| to.parts.contains(&part));
     let uses_etcd = has(Part::Etcd) && (is(Part::Etcd) || is(Part::ControlPlane));
@@ -106,7 +106,7 @@ mod tests {
         let all: Vec<Planned> =
             ["m1", "m3", "m9"].iter().flat_map(|from| checks(&cluster, from, &Networks::new())).collect();
         assert!(all.len() < 300, "{}", all.len());
-        let docs = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/ports.md"));
+        let docs = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/ports.md"));
         let cells = docs.lines().filter_map(|line| line.split('|').nth(2));
         let documented = cells
             .flat_map(|cell| cell.split(','))

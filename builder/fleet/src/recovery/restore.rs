@@ -57,7 +57,7 @@ impl<W: World> Recovery<'_, W> {
                 ensure!(
                     running_keys::numbers(config)?.contains(needed),
                     "the Secrets in {} need key {needed}, which {} does not have, so nothing was changed. A secrets.toml \
-                     from the time of the snapshot has that key: see docs/etcd.md",
+                     from the time of the snapshot has that key: see docs/operate/etcd.md",
                     backup.path.display(),
                     config.machine
                 );

@@ -76,7 +76,7 @@ impl<'a> Rollback<'a> {
         );
         ensure!(
             last.raises_kubernetes == last.snapshot.is_some(),
-            "the last upgrade has brought a new minor version of Kubernetes, and has no snapshot: see docs/upgrades.md"
+            "the last upgrade has brought a new minor version of Kubernetes, and has no snapshot: see docs/operate/upgrades.md"
         );
         ensure!(
             last.snapshot.is_some() || file.is_none(),

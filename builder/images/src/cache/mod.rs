@@ -1,4 +1,4 @@
-//! A cache of built components, in a directory or on a static web server. `docs/cache.md` describes its files.
+//! A cache of built components, in a directory or on a static web server. `docs/develop/cache.md` describes its files.
 //!
 //! The index maps a component's input key to the digest of an archive. A pinned digest or a signature verifies the
 //! index, so the server needs no trust.

@@ -1,4 +1,4 @@
-//! Renders the machine config into an nftables ruleset. `docs/ports.md` has the same rules for operators.
+//! Renders the machine config into an nftables ruleset. `docs/reference/ports.md` has the same rules for operators.
 
 use std::fmt::Write;
 use std::net::SocketAddrV4;

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use crate::fixture::config;
 
-    /// Slipway's values for these are only defaults. docs/settings.md lists them.
+    /// Slipway's values for these are only defaults. docs/configure/settings.md lists them.
     const DEFAULTS: &str = "--enable-admission-plugins --audit-log-maxage --audit-log-maxbackup --audit-log-maxsize \
         --goaway-chance --controllers --kube-api-qps --kube-api-burst kubeReserved mergeDefaultEvictionSettings maxPods podPidsLimit seccompDefault \
         streamingConnectionIdleTimeout containerLogMaxSize containerLogMaxFiles clientConnection leaderElection \

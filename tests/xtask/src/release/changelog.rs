@@ -24,7 +24,8 @@ mod tests {
     #[test]
     fn changelog_and_docs_name_the_version_of_the_checkout() {
         check(include_str!("../../../../CHANGELOG.md"), VERSION).unwrap();
-        let urls = include_str!("../../../../docs/ci.md").lines().filter(|line| line.contains("RELEASE: "));
+        let urls =
+            include_str!("../../../../docs/start/ci.md").lines().filter(|line| line.contains("RELEASE: "));
         assert_eq!(urls.map(|url| url.rsplit('/').next().unwrap()).collect::<Vec<_>>(), [VERSION; 2]);
     }
 }

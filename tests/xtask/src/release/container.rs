@@ -11,8 +11,8 @@ use crate::repro::second_build::{self, BuildUser, Surroundings};
 use crate::run::{component, target_dir};
 use crate::{debian, docker_archive};
 
-const CI: &str = include_str!("../../../../docs/ci.md");
-const INSTALL: &str = include_str!("../../../../docs/install.md");
+const CI: &str = include_str!("../../../../docs/start/ci.md");
+const INSTALL: &str = include_str!("../../../../docs/start/install.md");
 
 /// A detached lab would outlive a failed test.
 const ON_FAILURE: &str = "trap 'slipway lab status; slipway lab down' ERR";

@@ -30,8 +30,8 @@ const SUMS: &str = "SHA256SUMS";
 
 /// Paths in the archive for labs, and in the checkout.
 const DOCUMENTS: [(&str, &str); 10] = [
-    ("README.md", "docs/install.md"),
-    ("ci.md", "docs/ci.md"),
+    ("README.md", "docs/start/install.md"),
+    ("ci.md", "docs/start/ci.md"),
     ("LICENSE", "LICENSE"),
     ("LICENSE-APACHE", "LICENSE-APACHE"),
     ("LICENSE-MIT", "LICENSE-MIT"),

@@ -1,4 +1,4 @@
-//! `cargo xtask test` and `cargo xtask check`: selects the checks and suites, and runs them. See `docs/testing.md`.
+//! `cargo xtask test` and `cargo xtask check`: selects the checks and suites, and runs them. See `docs/develop/testing.md`.
 
 use std::env;
 

@@ -1,4 +1,4 @@
-//! The file format of a cluster's description. The comments and examples of its keys are the text of docs/cluster.md.
+//! The file format of a cluster's description. The comments and examples of its keys are the text of docs/reference/cluster.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

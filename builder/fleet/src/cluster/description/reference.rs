@@ -1,4 +1,4 @@
-//! Generates docs/cluster.md from the types of `format`, and tests the examples.
+//! Generates docs/reference/cluster.md from the types of `format`, and tests the examples.
 
 use std::fmt::Write as _;
 
@@ -10,13 +10,13 @@ use serde_json::{Map, Value};
 use super::format::Description;
 use super::parse_shipped;
 
-const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cluster.md");
+const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cluster.md");
 
 const INTRODUCTION: &str = "\
 <!-- Generated: SLIPWAY_WRITE=1 cargo test -p fleet reference -->
 # The description of a cluster
 
-`slipway cluster new FILE` makes a cluster from a TOML file with these keys. [profiles/examples](../profiles/examples) has
+`slipway cluster new FILE` makes a cluster from a TOML file with these keys. [profiles/examples](../../profiles/examples) has
 complete files to begin with. To change a cluster later, edit `cluster.toml` in its directory: see [operating.md](operating.md).
 
 A section can also be written in one line at the top of the file: `endpoint = { host = \"api.example\" }`.
@@ -210,16 +210,27 @@ fn markdown() -> String {
     text
 }
 
+/// The comments of keys link to pages by their file names alone.
+fn with_folders(mut text: String) -> String {
+    for folder in ["configure", "operate", "platforms", "start"] {
+        for page in std::fs::read_dir(std::path::Path::new(PATH).with_file_name("..").join(folder)).unwrap() {
+            let page = page.unwrap().file_name().into_string().unwrap();
+            text = text.replace(&format!("]({page}"), &format!("](../{folder}/{page}"));
+        }
+    }
+    text
+}
+
 #[test]
 fn the_reference_of_descriptions_is_up_to_date() {
-    let text = markdown();
+    let text = with_folders(markdown());
     if std::env::var_os("SLIPWAY_WRITE").is_some() {
         std::fs::write(PATH, &text).unwrap();
     }
     let is_same = std::fs::read_to_string(PATH).unwrap_or_default() == text;
     assert!(
         is_same,
-        "docs/cluster.md is out of date: SLIPWAY_WRITE=1 cargo test -p fleet reference writes it"
+        "docs/reference/cluster.md is out of date: SLIPWAY_WRITE=1 cargo test -p fleet reference writes it"
     );
 }
 
