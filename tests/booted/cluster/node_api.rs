@@ -86,14 +86,22 @@ fn up(shared: &Shared) -> Result<()> {
 fn health(shared: &Shared) -> Result<()> {
     let client = admin(shared);
     client.text(&["health", "--wait"])?;
+    let fails = |check: &str, machine: &str| {
+        let output = client.attempt(&["health"])?;
+        let expected = [check, "FAILED", &format!("{machine}:")];
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let has_failed = printed.lines().any(|line| line.split_whitespace().take(3).eq(expected));
+        ensure!(output.status.code() == Some(1) && has_failed, "{output:?}");
+        Ok(())
+    };
     for (machine, name, check) in [(WORKER, "kubelet", "machines"), ("etcd1", "etcd", "etcd")] {
         client.text(&["services", "stop", name, "--node", machine])?;
-        let output = client.attempt(&["health"])?;
+        // etcd still answers while it shuts down.
+        let outcome = fails("machines", machine).and_then(|()| {
+            wait::until(&format!("the check of {check} fails"), TIMEOUT, || fails(check, machine))
+        });
         client.text(&["services", "start", name, "--node", machine])?;
-        let printed = String::from_utf8_lossy(&output.stdout);
-        let has_failed =
-            |line: &str| line.split_whitespace().take(3).eq([check, "FAILED", &format!("{machine}:")]);
-        ensure!(output.status.code() == Some(1) && printed.lines().any(has_failed), "{output:?}");
+        outcome?;
         client.text(&["health", "--wait"])?;
     }
     Ok(())

@@ -90,7 +90,9 @@ fn describe(mut command: Command, path: &str) -> Command {
 
 fn examples(path: &str) -> impl Iterator<Item = &'static str> {
     EXAMPLES.lines().filter(move |line| {
-        line.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+        // In `lab fault w1 cut`, the machine stands before the subcommand.
+        let mut words = line.split(' ').filter(|word| *word != "w1");
+        path.split(' ').all(|name| words.next() == Some(name))
     })
 }
 
@@ -99,7 +101,8 @@ mod tests {
     use super::*;
 
     fn paths(command: &Command, path: &str) -> Vec<String> {
-        let inner = command.get_subcommands().flat_map(|it| paths(it, &format!("{path} {}", it.get_name())));
+        let listed = command.get_subcommands().filter(|it| !it.is_hide_set());
+        let inner = listed.flat_map(|it| paths(it, &format!("{path} {}", it.get_name())));
         inner.chain([path.to_owned()]).collect()
     }
 
