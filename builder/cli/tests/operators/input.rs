@@ -62,3 +62,18 @@ fn each_option_for_a_cluster_reads_the_variable() {
     );
     assert_eq!(without(&slipway::Cli::command()), [""; 0]);
 }
+
+#[test]
+fn a_cluster_is_named_by_an_argument_an_option_or_the_variable() {
+    let office = Office::new();
+    for command in [
+        "slipway cluster unpack one",
+        "slipway cluster unpack --cluster one",
+        "SLIPWAY_CLUSTER=one slipway cluster unpack",
+        "SLIPWAY_CLUSTER=other slipway cluster unpack one",
+    ] {
+        has(&office.exits(1, command), "one is no encrypted cluster");
+    }
+    has(&office.exits(1, "slipway cluster apply one --cluster other"), "remove one");
+    has(&office.exits(0, "slipway version"), env!("CARGO_PKG_VERSION"));
+}
