@@ -122,6 +122,11 @@ pub(super) fn run_shutdown(
 pub(super) fn run_reboot(args: &RebootArgs, context: &Context) -> Result<()> {
     let end = EndRequest { firmware: args.firmware, ..args.end.request() };
     if !args.end.target.is_all() {
+        // clap waives `requires = "all"` when machines are named, because they conflict with --all.
+        ensure!(
+            !args.dry_run && args.up_for.is_none(),
+            "--dry-run and --up-for are for the whole cluster: use --all"
+        );
         return run(&args.end, Verb::Reboot, &end, context);
     }
     let (mut fleet, runtime) = (args.end.target.target()?.fleet(context)?, runtime()?);

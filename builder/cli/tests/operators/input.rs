@@ -77,3 +77,11 @@ fn a_cluster_is_named_by_an_argument_an_option_or_the_variable() {
     has(&office.exits(1, "slipway cluster apply one --cluster other"), "remove one");
     has(&office.exits(0, "slipway version"), env!("CARGO_PKG_VERSION"));
 }
+
+#[test]
+fn a_dry_run_never_reboots_named_machines() {
+    let office = Office::new();
+    for options in ["w1 --dry-run", "--node w1 --dry-run", "w1 --up-for 5"] {
+        has(&office.exits(1, &format!("slipway reboot {options}")), "are for the whole cluster");
+    }
+}
