@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use fleet::cluster::{Plan, directory, keys};
+use cluster::{Plan, directory, keys};
 use images::build::{BuildContext, Options};
 use images::cache::Policy;
 use images::compose::TrustedKey;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use fleet::cluster::keys;
+use cluster::keys;
 use images::cache::{Filled, Policy, Trust, Writer};
 use images::make;
 use images::profile::ComponentName;

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use fleet::cluster::git;
-use fleet::cluster::private_file::{self, Readers};
-use fleet::cluster::{config_disk, keys};
+use cluster::git;
+use cluster::private_file::{self, Readers};
+use cluster::{config_disk, keys};
 use image_format::user_data::{CONFIG_DRIVE, NO_CLOUD};
 use jiff::Timestamp;
 use machine_config::admission::MachineContext;
@@ -215,7 +215,7 @@ fn disk(args: &Disk) -> Result<()> {
     let envelope = fs::read(&path).with_context(|| {
         format!("reading {} (the directory has one file per machine of the cluster)", path.display())
     })?;
-    fleet::cluster::usage::note_export(&args.cluster);
+    cluster::usage::note_export(&args.cluster);
     let (extension, usage) = match args.format {
         DiskFormat::Iso => ("iso", "as a CD"),
         _ => ("img", "as a disk, or write it to a USB stick with dd"),
@@ -262,17 +262,17 @@ fn parse(payload: &[u8], path: &Path) -> Result<MachineConfig> {
 
 #[cfg(test)]
 mod tests {
-    use fleet::cluster::{Secrets, issue};
+    use cluster::{Secrets, issue};
 
     use super::*;
 
     fn demo() -> (Secrets, Vec<MachineConfig>) {
-        cluster(fleet::cluster::examples::DEMO)
+        cluster(cluster::examples::DEMO)
     }
 
     fn cluster(description: &str) -> (Secrets, Vec<MachineConfig>) {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
-        let plan = crate::plan_of(description);
+        let plan = cluster::examples::plan(description).unwrap();
         let secrets = Secrets::generate(&plan, now).unwrap();
         let configs = issue::configs(&plan, &secrets, 1, now).unwrap();
         (secrets, configs)
@@ -280,8 +280,8 @@ mod tests {
 
     fn config_of(role: &str) -> (Secrets, String) {
         let (secrets, configs) = match role {
-            "stacked" => cluster(fleet::cluster::examples::STACKED),
-            "single" => cluster(fleet::cluster::examples::SINGLE),
+            "stacked" => cluster(cluster::examples::STACKED),
+            "single" => cluster(cluster::examples::SINGLE),
             _ => demo(),
         };
         let config = configs.iter().find(|config| config.header.role.as_str() == role).unwrap();
@@ -413,9 +413,9 @@ mod tests {
 
     /// Adds settings with the secret `s3cret` to the description of a cluster. Only machines of `roles` may get it.
     fn check_secret(settings: &str, roles: &[&str]) {
-        let text = format!("{}\n{settings}", fleet::cluster::examples::DEMO);
+        let text = format!("{}\n{settings}", cluster::examples::DEMO);
         let now = Timestamp::now();
-        let plan = crate::plan_of(&text);
+        let plan = cluster::examples::plan(&text).unwrap();
         let secrets = Secrets::generate(&plan, now).unwrap();
         for config in issue::configs(&plan, &secrets, 1, now).unwrap() {
             let text = toml::to_string(&config).unwrap();

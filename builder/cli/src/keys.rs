@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fleet::cluster::git;
-use fleet::cluster::keys::{self, PASSPHRASE_VARIABLE};
-use fleet::cluster::private_file::{self, Readers};
+use cluster::git;
+use cluster::keys::{self, PASSPHRASE_VARIABLE};
+use cluster::private_file::{self, Readers};
 use image_format::update::Header;
 use images::emit::{self, BootTools, SecureBootKey, TOOL_SET};
 use images::fetch;

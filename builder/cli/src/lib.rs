@@ -167,17 +167,6 @@ fn images_beside(program: &Path) -> Option<PathBuf> {
 }
 
 #[cfg(test)]
-fn demo() -> fleet::cluster::Plan {
-    plan_of(fleet::cluster::examples::DEMO)
-}
-
-/// Parses a description that refers to the roles of this repository.
-#[cfg(test)]
-fn plan_of(description: &str) -> fleet::cluster::Plan {
-    fleet::cluster::Plan::parse(description, &images::profile::Catalog::shipped().unwrap()).unwrap()
-}
-
-#[cfg(test)]
 mod tests {
     use super::*;
 

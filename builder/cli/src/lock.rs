@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use fleet::cluster::directory::PLAN;
+use cluster::directory::PLAN;
 use images::lock::own::{self, Change, Report};
 use images::lock::renew::{Renewed, renew};
 use images::lock::{Lock, LockedPackage};
@@ -44,7 +44,7 @@ fn of_cluster(cluster: &Path, args: &Args, context: &Context) -> Result<()> {
         "{name} has no {PLAN}: name the directory that slipway cluster new made"
     );
     let mut build = context.build()?;
-    let plan = fleet::cluster::directory::read_plan(cluster, &context.catalog()?)?;
+    let plan = cluster::directory::read_plan(cluster, &context.catalog()?)?;
     crate::build::add_settings(&mut build.profiles, &plan)?;
     let has_arm64 = plan.recipients().any(|machine| machine.arch == Arch::Arm64);
     let report = own::renew(build, cluster, &args.keep, &args.archive_keys, has_arm64)?;

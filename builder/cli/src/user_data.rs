@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
+use cluster::git;
+use cluster::private_file::{self, Readers};
 use fleet::cloud::{STUB_DAYS, user_data};
-use fleet::cluster::git;
-use fleet::cluster::private_file::{self, Readers};
 use machine_config::MachineName;
 use machine_config::platform::STUB;
 use serde_json::json;
@@ -31,7 +31,7 @@ pub fn run(Args { names, cluster, output }: &Args, context: &Context) -> Result<
         "git has brought other configs: run slipway cluster unpack {}",
         cluster.display()
     );
-    fleet::cluster::usage::note_export(cluster);
+    cluster::usage::note_export(cluster);
     for name in names {
         let (text, path) = (user_data(cluster, name)?, output.join(format!("{name}.user-data")));
         git::ignore_file(&path)?;

@@ -197,7 +197,7 @@ impl RealMachines {
     fn new(scene: &Scene, subnet: &str) -> Self {
         // Machines refuse loopback addresses of other servers.
         let is_own = |line: &&str| !line.starts_with("resolvers") && !line.starts_with("time-servers");
-        let demo: Vec<&str> = fleet::cluster::examples::DEMO.lines().filter(is_own).collect();
+        let demo: Vec<&str> = cluster::examples::DEMO.lines().filter(is_own).collect();
         let demo = demo.join("\n").replace("10.77.0.", subnet);
         fs::write(scene.path("real.toml"), demo).unwrap();
         let key = scene.path("keys/config.key");

@@ -19,6 +19,7 @@ use images::emit::{
     Artifact as _, BiosLoader, BootFiles, BootTools, Kernel, Medium, SecureBootKey, Signatures, Uki,
 };
 use lab::QemuProgram;
+
 use reference_tools::tools;
 
 const CMDLINE: &str = "slipway.root=00 memmap=1M!0x6000000 console=ttyS0,115200";
@@ -266,7 +267,7 @@ fn a_unified_kernel_image_has_the_command_line_and_its_signature_verifies() {
 fn xorriso_reads_the_config_for_a_cd_drive() {
     let Some(bench) = Bench::new() else { return };
     let envelope = vec![b'x'; 5000];
-    bench.write("config.iso", &fleet::cluster::config_disk::iso("w1", &envelope).unwrap());
+    bench.write("config.iso", &cluster::config_disk::iso("w1", &envelope).unwrap());
     let extract =
         "xorriso -abort_on WARNING -osirrox on -indev /out/config.iso -pvd_info -extract / /out/files";
     let report = bench.judge(&extract.split(' ').collect::<Vec<_>>(), bench.dir.path());

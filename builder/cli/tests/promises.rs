@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 
 use clap::{Arg, Command, CommandFactory};
-use fleet::cluster::{Plan, directory};
+use cluster::{Plan, directory};
 use fleet::rollout::Preview;
 use image_format::update::SignedHeader;
 use images::profile::{Catalog, Profiles};
@@ -222,7 +222,7 @@ fn json_output_has_the_fields_of_every_release() {
 fn descriptions_and_profiles_of_every_release_are_read() {
     let catalog = Catalog::shipped().unwrap();
     for sample in samples("every-key.toml") {
-        let description = fleet::cluster::text::read(&sample).unwrap();
+        let description = cluster::text::read(&sample).unwrap();
         Plan::parse(&description, &catalog).unwrap_or_else(|error| panic!("{}", error.in_file(&sample)));
     }
     for sample in samples("profiles") {

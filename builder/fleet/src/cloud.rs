@@ -4,14 +4,14 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use cluster::directory;
+use cluster::node_api::NodeApi;
 use jiff::Timestamp;
 use machine_config::platform::{STUB, WAITS_FOR_CONFIG};
 use machine_config::{MachineConfig, MachineName};
 use node_api::Verb;
 use serde::de::IgnoredAny;
 
-use crate::cluster::directory;
-use crate::cluster::node_api::NodeApi;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Target, fan_out};
 
 /// With a stub's key, a reader of user data could pose as the machine.
@@ -77,15 +77,16 @@ pub async fn complete_stubs(cluster: &Path, target: &Target) -> Result<Vec<Strin
 
 #[cfg(test)]
 mod tests {
+    use cluster::{create, examples};
+
     use super::*;
-    use crate::cluster::{create, description, examples};
 
     fn cluster(more: &str) -> tempfile::TempDir {
         let (directory, key) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
         fs::write(&key, trust::signing::new_keys(None).unwrap().secret).unwrap();
         let pool = examples::POOL.split_once("[[pool]]").unwrap().1;
         let text = format!("{}\n[[pool]]{pool}[system]\nplatform = 'aws'\n{more}", examples::DEMO);
-        let plan = description::parse_shipped(&text).unwrap();
+        let plan = examples::plan(&text).unwrap();
         create::create(&plan, &text, directory.path(), Some(key.path()), Timestamp::now()).unwrap();
         directory
     }

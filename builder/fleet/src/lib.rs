@@ -1,8 +1,7 @@
-//! Clusters and their machines: files, clients and changes.
+//! Running clusters: clients of their machines and of Kubernetes, and rolling changes.
 
 pub mod changes;
 pub mod cloud;
-pub mod cluster;
 pub mod health;
 pub mod kubernetes;
 pub mod monitor;

@@ -118,12 +118,13 @@ pub fn expiry_warning(Header { machine, issued, expires, .. }: &Header, now: Tim
 
 #[cfg(test)]
 mod tests {
+    use cluster::{Secrets, examples, issue};
+
     use super::*;
-    use crate::cluster::{Secrets, description, examples, issue};
 
     #[test]
     fn the_warning_begins_a_month_before_a_config_expires() {
-        let (plan, now) = (description::parse_shipped(examples::POOL).unwrap(), Timestamp::now());
+        let (plan, now) = (examples::plan(examples::POOL).unwrap(), Timestamp::now());
         let config =
             issue::configs(&plan, &Secrets::generate(&plan, now).unwrap(), 1, now).unwrap().pop().unwrap();
         let warns =

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use cluster::{directory, keys};
 use fleet::changes::{Cluster, Signer, Surroundings};
-use fleet::cluster::{directory, keys};
 use fleet::node::Site;
 use fleet::node::site::LabPorts;
 use http_body_util::{BodyExt as _, Full};

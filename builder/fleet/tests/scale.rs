@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use cluster::node_api::Inventory;
+use cluster::{Plan, create, directory};
 use fleet::changes::{Cluster, Signer, Surroundings};
-use fleet::cluster::node_api::Inventory;
-use fleet::cluster::{Plan, create, directory};
 use fleet::monitor::Monitor;
 use fleet::monitor::overview::Level;
 use fleet::node::site::LabPorts;
@@ -354,9 +354,8 @@ fn a_label_reaches_300_machines_over_a_bounded_number_of_connections() {
 }
 
 async fn with_members(count: u32) -> Large {
-    let mut large = tokio::task::spawn_blocking(|| Large::start(fleet::cluster::examples::POOL.to_owned()))
-        .await
-        .unwrap();
+    let mut large =
+        tokio::task::spawn_blocking(|| Large::start(cluster::examples::POOL.to_owned())).await.unwrap();
     let mut config =
         directory::read_any_configs(&large.cluster()).unwrap().remove(&"web".parse().unwrap()).unwrap();
     let Site::Lab { ports: Some(ports), .. } = &mut large.site else { panic!() };
@@ -433,7 +432,7 @@ async fn a_monitor_follows_members_that_come_and_go() {
 
 /// Starts the node APIs on a thread of their own.
 fn start(cluster: &Path, key: &Path, connections: &Arc<Connections>) -> BTreeMap<String, SocketAddr> {
-    let key = fleet::cluster::keys::load_signing_key(Some(key)).unwrap();
+    let key = cluster::keys::load_signing_key(Some(key)).unwrap();
     let configs = directory::read_configs(cluster, &key).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let addresses = runtime.block_on(async {
@@ -449,7 +448,7 @@ fn start(cluster: &Path, key: &Path, connections: &Arc<Connections>) -> BTreeMap
 
 #[test]
 fn a_directory_with_only_credentials_follows_the_machines_of_the_cluster() {
-    let large = Large::start(fleet::cluster::examples::DEMO.to_owned());
+    let large = Large::start(cluster::examples::DEMO.to_owned());
     let (job, all) = (large.directory.path().join("job"), large.target().machines);
     fs::create_dir(&job).unwrap();
     fs::rename(large.cluster().join("node-api"), job.join("node-api")).unwrap();

@@ -11,10 +11,11 @@ use walkdir::WalkDir;
 const FOR_TESTS: [(&str, &str); 3] = [("agents", "lab"), ("agents", "power-cuts"), ("disk", "power-cuts")];
 
 /// Allowed dependencies between packages of the workspace.
-const DEPENDENCIES: [(&str, &[&str]); 28] = [
+const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "slipway",
         &[
+            "cluster",
             "dashboard",
             "fleet",
             "image-format",
@@ -29,7 +30,8 @@ const DEPENDENCIES: [(&str, &[&str]); 28] = [
             "trust",
         ],
     ),
-    ("fleet", &["image-format", "images", "machine-config", "node-api", "progress", "trust"]),
+    ("cluster", &["image-format", "images", "machine-config", "node-api", "trust"]),
+    ("fleet", &["cluster", "image-format", "images", "machine-config", "node-api", "progress", "trust"]),
     ("images", &["image-format", "machine-config", "node-api", "progress", "trust"]),
     ("dashboard", &["fleet"]),
     ("lab-boot", &["image-format", "lab"]),
@@ -141,7 +143,7 @@ pub fn run(root: &Path) -> Result<()> {
             errors.extend(fragment(&path, &read()?));
         }
     }
-    for (name, _) in DEPENDENCIES {
+    for &(name, _) in DEPENDENCIES {
         if !names.contains(name) {
             errors.push(format!("tidy: package {name} is in DEPENDENCIES, but not in the checkout"));
         }
@@ -191,7 +193,7 @@ fn manifest(path: &str, text: &str) -> Result<(String, Vec<String>)> {
         .and_then(|package| package.get("name")?.as_str())
         .with_context(|| format!("reading {path}: no package name"))?
         .to_owned();
-    let packages: BTreeMap<&str, &[&str]> = DEPENDENCIES.into_iter().collect();
+    let packages: BTreeMap<&str, &[&str]> = DEPENDENCIES.iter().copied().collect();
     let Some(allowed) = packages.get(name.as_str()) else {
         return Ok((name.clone(), vec![format!("{path}: package {name} is not in DEPENDENCIES of tidy.rs")]));
     };

@@ -1,8 +1,8 @@
 //! `slipway cluster apply`: brings the machines to the state that cluster.toml describes.
 
 use anyhow::Result;
+use cluster::{age_file, git};
 use fleet::changes::{Review, Signer};
-use fleet::cluster::{age_file, git};
 use machine_config::MachineName;
 use serde_json::json;
 

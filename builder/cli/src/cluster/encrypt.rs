@@ -1,10 +1,10 @@
 //! `slipway cluster encrypt` and `unpack`: a cluster's directory in git.
 
 use anyhow::{Result, ensure};
+use cluster::age_file::Recipients;
+use cluster::directory::read_secrets;
+use cluster::{admin, git};
 use fleet::changes::{Encryption, Signer};
-use fleet::cluster::age_file::Recipients;
-use fleet::cluster::directory::read_secrets;
-use fleet::cluster::{admin, git};
 use serde_json::json;
 
 use super::{ClusterArgs, Place, change_at};

@@ -69,7 +69,7 @@ fn write(name: &str, directory: &Path) -> Result<Vec<PathBuf>> {
 
 #[cfg(test)]
 mod tests {
-    use fleet::cluster::files;
+    use cluster::files;
 
     use super::*;
 
@@ -80,7 +80,7 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             write(name, directory.path()).unwrap();
             let text = fs::read_to_string(directory.path().join(format!("{name}.toml"))).unwrap();
-            files::read(directory.path(), &mut crate::plan_of(&text)).unwrap();
+            files::read(directory.path(), &mut cluster::examples::plan(&text).unwrap()).unwrap();
         }
     }
 

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use fleet::cluster::admin::{self, User};
-use fleet::cluster::directory;
+use cluster::admin::{self, User};
+use cluster::directory;
 use jiff::Timestamp;
 
 use crate::Context;

@@ -15,14 +15,14 @@ use std::path::{Path, PathBuf};
 
 use ::node_api::Role;
 use anyhow::{Context as _, Result, anyhow, bail};
+use cluster::admin::{self, User};
+use cluster::copy::Described;
+use cluster::create::{certificate_path, create, write_client};
+use cluster::description::PlannedMachine;
+use cluster::node_api::{self, NodeApi};
+use cluster::private_file::{self, Readers};
+use cluster::{Plan, directory, files, git};
 use fleet::changes::{Cluster, Signer, Surroundings};
-use fleet::cluster::admin::{self, User};
-use fleet::cluster::copy::Described;
-use fleet::cluster::create::{certificate_path, create, write_client};
-use fleet::cluster::description::PlannedMachine;
-use fleet::cluster::node_api::{self, NodeApi};
-use fleet::cluster::private_file::{self, Readers};
-use fleet::cluster::{Plan, directory, files, git};
 use jiff::Timestamp;
 use machine_config::MachineName;
 use serde_json::{Value, json};
@@ -180,7 +180,7 @@ fn change_at(
 }
 
 fn new(args: New, context: &Context) -> Result<()> {
-    let text = fleet::cluster::text::read(&args.plan)?;
+    let text = cluster::text::read(&args.plan)?;
     let mut plan = Plan::parse(&text, &context.catalog()?)
         .map_err(|error| anyhow!("{}", error.in_file(&args.plan)))
         .context("checking the cluster's description")?;

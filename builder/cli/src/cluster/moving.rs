@@ -3,9 +3,9 @@
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use anyhow::Result;
+use cluster::directory;
+use cluster::node_api::Inventory;
 use fleet::changes::{Move, MoveOptions, Signer};
-use fleet::cluster::directory;
-use fleet::cluster::node_api::Inventory;
 use machine_config::host::bare_host;
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use anyhow::{Context as _, Result, bail};
-use fleet::cluster::Plan;
-use fleet::cluster::description::PlannedMachine;
+use cluster::Plan;
+use cluster::description::PlannedMachine;
 use ipnet::IpNet;
 use lab::{CableSpec, Mac, NicModel, Subnet};
 use machine_config::families::{Dual, nth_address};

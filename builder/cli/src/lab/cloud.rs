@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use cluster::private_file::{self, Readers};
+use cluster::{Plan, directory};
 use fleet::cloud;
-use fleet::cluster::private_file::{self, Readers};
-use fleet::cluster::{Plan, directory};
 use fleet::node::Target;
 use lab::metadata::{self, Guest};
 use lab::{HostService, LabDir, LabSpec, MachineSpec, Protocol};

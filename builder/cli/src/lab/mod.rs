@@ -37,7 +37,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use anyhow::{Context as _, Result, bail};
-use fleet::cluster::config_disk;
+use cluster::config_disk;
 use lab::{HostService, LabName, Labs, Protocol};
 
 use crate::Context;

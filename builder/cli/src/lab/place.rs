@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::{Result, bail, ensure};
-use fleet::cluster::copy;
-use fleet::cluster::usage::Usage;
+use cluster::copy;
+use cluster::usage::Usage;
 use fleet::node::Site;
 use serde_json::Value;
 

@@ -7,8 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use fleet::cluster::Plan;
-use fleet::cluster::description::PlannedMachine;
+use cluster::Plan;
+use cluster::description::PlannedMachine;
 use fleet::node::{ApiRequest, CONNECT_TIMEOUT, Site, Target, fan_out};
 use ipnet::IpNet;
 use lab::{DriverSpec, LabDir, LabName, MachineOrder, MachineSpec};

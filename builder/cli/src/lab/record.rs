@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use fleet::cluster::private_file::{self, Readers};
+use cluster::private_file::{self, Readers};
 use lab::LabDir;
 use serde::{Deserialize, Serialize};
 

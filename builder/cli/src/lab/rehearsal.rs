@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use fleet::cluster::copy::Described;
+use cluster::copy::Described;
 use fleet::node::Site;
 use images::profile::ComponentName;
 

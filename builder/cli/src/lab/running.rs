@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use fleet::cluster::usage::Usage;
+use cluster::usage::Usage;
 use fleet::node::site::{LabPorts, Site};
 use lab::{LabDir, LabName, Labs};
 

@@ -4,7 +4,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use fleet::cluster::keys;
+use cluster::keys;
 use images::emit::{BootTools, SecureBootKey, TOOL_SET};
 use images::fetch;
 use lab::{Boot, Firmware, LabDir, LabSpec};

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
-use fleet::cluster::Plan;
-use fleet::cluster::description::PlannedMachine;
+use cluster::Plan;
+use cluster::description::PlannedMachine;
 use ipnet::{IpNet, Ipv6Net};
 use lab::{BalancerSpec, DriverSpec, ForwardSpec, LabName, LabSpec, MachineSpec, Network};
 use lab_registry::server as registry;
@@ -234,7 +234,10 @@ mod tests {
     use lab::Boot;
 
     use super::*;
-    use crate::{demo, plan_of};
+
+    fn demo() -> Plan {
+        cluster::examples::plan(cluster::examples::DEMO).unwrap()
+    }
 
     fn artifacts(_role: &RoleName, arch: Arch) -> Result<Artifacts> {
         let file = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml");
@@ -311,23 +314,23 @@ mod tests {
 
     #[test]
     fn the_labs_dns_resolves_the_name_of_the_endpoint() {
-        let text = fleet::cluster::examples::DEMO.replacen(
+        let text = cluster::examples::DEMO.replacen(
             "[network]",
             "endpoint = { host = \"api.demo.internal\" }\n[network]",
             1,
         );
-        let spec = describe(&plan_of(&text), options(&[]), artifacts).unwrap();
+        let spec = describe(&cluster::examples::plan(&text).unwrap(), options(&[]), artifacts).unwrap();
         assert_eq!(spec.network.names["api.demo.internal"], IpAddr::V4(Ipv4Addr::new(10, 77, 0, 10)));
     }
 
     #[test]
     fn the_host_reaches_the_api_at_the_virtual_address() {
-        let text = fleet::cluster::examples::HA;
-        let spec = describe(&plan_of(text), options(&[]), artifacts).unwrap();
+        let text = cluster::examples::HA;
+        let spec = describe(&cluster::examples::plan(text).unwrap(), options(&[]), artifacts).unwrap();
         assert_eq!(spec.problems(), Vec::<String>::new());
         assert_eq!(spec.forwards[0].target, "10.77.0.100:6443".parse().unwrap());
         let named = text.replacen("endpoint = { ", "endpoint = { host = \"api.ha.internal\", ", 1);
-        let spec = describe(&plan_of(&named), options(&[]), artifacts).unwrap();
+        let spec = describe(&cluster::examples::plan(&named).unwrap(), options(&[]), artifacts).unwrap();
         assert_eq!(spec.network.names["api.ha.internal"], IpAddr::V4(Ipv4Addr::new(10, 77, 0, 100)));
     }
 }

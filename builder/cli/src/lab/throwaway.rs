@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use fleet::cluster::copy::Described;
+use cluster::copy::Described;
 use fleet::node::Site;
 use machine_config::encryption::EncryptionKeys;
 

@@ -9,12 +9,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fleet::cluster::copy::{self, Described};
-use fleet::cluster::create::create_with;
-use fleet::cluster::description::PlannedMachine;
-use fleet::cluster::private_file::{self, Readers};
-use fleet::cluster::usage::Usage;
-use fleet::cluster::{Plan, Secrets, git, keys};
+use cluster::copy::{self, Described};
+use cluster::create::create_with;
+use cluster::description::PlannedMachine;
+use cluster::private_file::{self, Readers};
+use cluster::usage::Usage;
+use cluster::{Plan, Secrets, git, keys};
 use jiff::Timestamp;
 use lab::{DriverSpec, LabDir, LabName, Labs, SupervisorGuard};
 use machine_config::encryption::EncryptionKeys;
@@ -52,11 +52,11 @@ pub(super) enum Topology {
 impl Topology {
     fn description(self) -> &'static str {
         match self {
-            Self::Small => fleet::cluster::examples::DEMO,
-            Self::Single => fleet::cluster::examples::SINGLE,
-            Self::Three => fleet::cluster::examples::THREE,
-            Self::Stacked => fleet::cluster::examples::STACKED,
-            Self::Ha => fleet::cluster::examples::HA,
+            Self::Small => cluster::examples::DEMO,
+            Self::Single => cluster::examples::SINGLE,
+            Self::Three => cluster::examples::THREE,
+            Self::Stacked => cluster::examples::STACKED,
+            Self::Ha => cluster::examples::HA,
         }
     }
 }
@@ -378,7 +378,7 @@ fn description(cluster: Option<&Path>, topology: Topology) -> Result<String> {
         None => Ok(topology.description().to_owned()),
         Some(directory) => {
             let path = directory.join(DESCRIPTION);
-            fleet::cluster::text::read(&path).context("make this file with: slipway cluster new")
+            cluster::text::read(&path).context("make this file with: slipway cluster new")
         }
     }
 }

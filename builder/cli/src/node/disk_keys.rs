@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use fleet::cluster::git;
+use cluster::git;
 use fleet::node::locked;
 use image_format::disk::{DATA, STATE};
 use image_format::disk_record::{self, SECOND_LAYOUT};

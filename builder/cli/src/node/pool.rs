@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use fleet::cluster::directory::read_header;
+use cluster::directory::read_header;
 use fleet::node::Pools;
 use fleet::pool;
 use jiff::Timestamp;

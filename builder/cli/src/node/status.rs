@@ -1,7 +1,7 @@
 //! `slipway status`: a line per machine.
 
 use anyhow::Result;
-use fleet::cluster::directory::read_serial;
+use cluster::directory::read_serial;
 use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::{Alarm, Stage, Status, TrialPhase};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fleet::cluster::directory::read_plan;
+use cluster::directory::read_plan;
 use fleet::kubernetes::Kubernetes;
 use fleet::node::{Machine, Site, Target, locked};
 use fleet::rollout::Fleet;

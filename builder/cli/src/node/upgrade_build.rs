@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use fleet::cluster::copy::Described;
-use fleet::cluster::{Plan, directory, keys};
+use cluster::copy::Described;
+use cluster::{Plan, directory, keys};
 use fleet::kubernetes::Kubernetes;
 use fleet::node::Target;
 use fleet::rollout::updates::Updates;

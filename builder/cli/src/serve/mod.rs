@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use ::serve::dhcp::Subnet;
 use ::serve::{Drivers, Event, Machine, Machines, Ports, ServeError, Server, Settings};
 use anyhow::{Context as _, Result, anyhow};
-use fleet::cluster::{Plan, directory};
+use cluster::{Plan, directory};
 use ipnet::IpNet;
 use machine_config::Arch;
-use state::{Command, State};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use trust::enrolment::Code;
 
 use crate::{Context, image_directory};
+use state::{Command, State};
 
 /// Events that wait to be shown.
 const EVENTS: usize = 1024;
@@ -63,11 +63,11 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, context: &Context) -> Result<()> {
-    fleet::cluster::git::unpack_if_stale(&args.cluster, &context.catalog()?)?;
+    cluster::git::unpack_if_stale(&args.cluster, &context.catalog()?)?;
     let plan = directory::read_plan(&args.cluster, &context.catalog()?)?;
     let settings = settings(args, &plan)?;
     if !args.behind_gateway {
-        fleet::cluster::usage::note_export(&args.cluster);
+        cluster::usage::note_export(&args.cluster);
     }
     for problem in problems(&settings.machines, &settings.images) {
         context.progress.note(&problem);
@@ -270,8 +270,8 @@ mod tests {
             std::fs::create_dir_all(images.path().join(role).join("pxe")).unwrap();
             std::fs::write(images.path().join(role).join("pxe/boot.ipxe"), "").unwrap();
         }
-        let text = fleet::cluster::examples::DEMO.replacen("mac = \"52:54:00:4d:00:10\"", "", 1);
-        let plan = crate::plan_of(&text);
+        let text = cluster::examples::DEMO.replacen("mac = \"52:54:00:4d:00:10\"", "", 1);
+        let plan = cluster::examples::plan(&text).unwrap();
         let machines = plan.machines.iter().map(|machine| Machine {
             link: plan.network.of(machine).link,
             name: machine.name.to_string(),

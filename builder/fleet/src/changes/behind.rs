@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use cluster::differences::from_redacted;
 use node_api::Verb;
 use node_api::reply::Config;
 use serde_json::json;
 use tokio::time::timeout;
 
 use super::Cluster;
-use crate::cluster::differences::from_redacted;
 use crate::kubernetes::Kubernetes;
 use crate::kubernetes::objects::Lease;
 use crate::node::running_keys::numbers;

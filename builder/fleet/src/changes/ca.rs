@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use cluster::ca::Step;
+use cluster::directory;
 use jiff::Timestamp;
 use node_api::Verb;
 use node_api::reply::Certificates;
@@ -11,8 +13,6 @@ use tokio::time::sleep;
 
 use super::Cluster;
 use super::rotate::wait_until;
-use crate::cluster::ca::Step;
-use crate::cluster::directory;
 use crate::node::ApiRequest;
 
 /// Controllers publish the new CA within 20 s, kubelets update the files in pods within 90 s, and programs with a recent

@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use cluster::directory;
 use machine_config::{MachineConfig, MachineName};
 use node_api::Verb;
 use node_api::reply::Version;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 use super::Cluster;
 use super::behind::behind;
 use super::pools::by_machine;
-use crate::cluster::directory;
 use crate::kubernetes::Kubernetes;
 use crate::node::locked;
 use crate::node::site::OutsideLab;

@@ -1,10 +1,10 @@
 //! Encrypts a cluster's directory to the age keys of its operators.
 
 use anyhow::{Context as _, Result, ensure};
+use cluster::age_file::{self, Recipients};
+use cluster::{Plan, directory, git, passwords};
 
 use super::Cluster;
-use crate::cluster::age_file::{self, Recipients};
-use crate::cluster::{Plan, directory, git, passwords};
 
 /// A change of an encrypted directory, or the first encryption.
 #[derive(Debug)]

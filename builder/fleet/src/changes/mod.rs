@@ -25,18 +25,18 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use cluster::copy::{self, Described};
+use cluster::create::{write_admin, write_inventory};
+use cluster::history::History;
+use cluster::node_api::Inventory;
+use cluster::update::{Configs, moved, new_configs};
+use cluster::{Plan, Secrets, admin, directory, git, keys, manifests, passwords, text};
 use images::profile::Catalog;
 use jiff::Timestamp;
 use machine_config::{MachineConfig, MachineName, Part};
 use progress::Progress;
 use trust::signing::SigningKey;
 
-use crate::cluster::copy::{self, Described};
-use crate::cluster::create::{write_admin, write_inventory};
-use crate::cluster::history::History;
-use crate::cluster::node_api::Inventory;
-use crate::cluster::update::{Configs, moved, new_configs};
-use crate::cluster::{Plan, Secrets, admin, directory, git, keys, manifests, passwords, text};
 use crate::node::{Site, Target};
 use crate::rollout::{Goal, Preview};
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use cluster::manifests;
 use hyper::StatusCode;
 use progress::{Amount, Outcome};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::Cluster;
-use crate::cluster::manifests;
 use crate::kubernetes::Kubernetes;
 
 /// The record of the agent `cluster`.

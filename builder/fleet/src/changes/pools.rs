@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use cluster::directory;
 use machine_config::{MachineConfig, MachineName, pool};
 
 use super::Cluster;
-use crate::cluster::directory;
 use crate::node::Target;
 
 /// Gives each machine the value of its own name, or that of its pool.

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use cluster::differences::differences;
+use cluster::update::{Configs, new_configs, objections};
+use cluster::{Plan, Secrets, copy, directory, git, issue, passwords};
 use images::profile::Catalog;
 use jiff::Timestamp;
 use machine_config::{MachineConfig, MachineName};
-
-use crate::cluster::differences::differences;
-use crate::cluster::update::{Configs, new_configs, objections};
-use crate::cluster::{Plan, Secrets, copy, directory, git, issue, passwords};
 
 #[derive(Debug)]
 pub struct Review {

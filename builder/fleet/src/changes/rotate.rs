@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use cluster::secrets::new_encryption_key;
 use jiff::{SignedDuration, Timestamp};
 use machine_config::MachineName;
 use machine_config::encryption::EncryptionKeys;
@@ -10,7 +11,6 @@ use node_api::Verb;
 use node_api::reply::{Accepted, Disks, Service};
 
 use super::Cluster;
-use crate::cluster::secrets::new_encryption_key;
 use crate::node::ApiRequest;
 use crate::wait;
 

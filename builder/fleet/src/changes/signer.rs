@@ -3,13 +3,13 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
+use cluster::directory;
 use machine_config::MachineName;
 use node_api::Verb;
 use node_api::reply::{Config, ConfigChange};
 use trust::envelope;
 
 use super::Cluster;
-use crate::cluster::directory;
 use crate::node::{ApiRequest, Refused};
 
 impl Cluster<'_> {

@@ -2,10 +2,10 @@
 //! continues the first.
 
 use anyhow::{Context as _, Result, ensure};
+use cluster::update::latest;
 use machine_config::MachineConfig;
 
 use super::Cluster;
-use crate::cluster::update::latest;
 use crate::rollout::dual_stack;
 
 impl Cluster<'_> {

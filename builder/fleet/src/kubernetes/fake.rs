@@ -5,6 +5,8 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster::admin::{self, User};
+use cluster::{Secrets, examples};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::RETRY_AFTER;
@@ -21,8 +23,6 @@ use tokio_rustls::TlsAcceptor;
 use trust::pki::{Authority, IssuedCert, Leaf, Usage, Validity};
 
 use super::Kubernetes;
-use crate::cluster::admin::{self, User};
-use crate::cluster::{Secrets, description};
 use crate::node::Site;
 use crate::node::site::LabPorts;
 
@@ -78,7 +78,7 @@ impl Reply {
 
 /// Starts an API server in the test's runtime, and returns a client.
 pub fn api(reply: impl FnMut(&Request) -> Reply + Send + 'static) -> Kubernetes {
-    let (plan, now) = (description::demo(), Timestamp::now());
+    let (plan, now) = (examples::plan(examples::DEMO).unwrap(), Timestamp::now());
     let secrets = Secrets::generate(&plan, now).unwrap();
     let kubeconfig = admin::kubeconfig(&plan, &secrets, &User::admin(), 1, now).unwrap();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();

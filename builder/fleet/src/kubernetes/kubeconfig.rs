@@ -3,10 +3,9 @@
 use anyhow::{Context as _, Result, anyhow};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use cluster::admin::USER_ENTRY;
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::cluster::admin::USER_ENTRY;
 
 /// The server's URL, and PEM texts.
 #[derive(Debug, PartialEq, Eq)]

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use cluster::admin::KUBECONFIG;
+use cluster::node_api;
 use futures_util::future::select_ok;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
@@ -27,8 +29,6 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use self::objects::{List, Node, Object};
-use crate::cluster::admin::KUBECONFIG;
-use crate::cluster::node_api;
 use crate::node::site::OutsideLab;
 use crate::node::{Lines, Site, target};
 

@@ -5,6 +5,8 @@ use std::sync::Once;
 use std::thread;
 
 use anyhow::{Context as _, Result, anyhow};
+use cluster::create::write_inventory;
+use cluster::node_api::{DIRECTORY, Inventory, InventoryMachine};
 use images::profile::Catalog;
 use machine_config::link::Traffic;
 use machine_config::machine::Cluster;
@@ -13,8 +15,6 @@ use node_api::Verb;
 use node_api::reply::{Config, Version};
 
 use super::{ApiRequest, CONNECT_TIMEOUT, Pools, Site, Target, fan_out};
-use crate::cluster::create::write_inventory;
-use crate::cluster::node_api::{DIRECTORY, Inventory, InventoryMachine};
 
 const WORKER: &str = "worker";
 

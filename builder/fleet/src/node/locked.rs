@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use cluster::{Plan, directory};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -10,7 +11,6 @@ use trust::disk_secret::{BadBox, Challenge, DiskSecret, Greeting, LINE_MAX, Wrap
 use trust::enrolment::KeyPair;
 
 use super::{CONNECT_TIMEOUT, Machine, Target};
-use crate::cluster::{Plan, directory};
 
 const OPENING: &str = "opening its request with this cluster's recovery key";
 

@@ -6,12 +6,12 @@ use std::sync::Once;
 use std::{fs, thread};
 
 use anyhow::{Context as _, Result, anyhow};
+use cluster::private_file::{self, Readers};
 use machine_config::{MachineName, RoleName, pool};
 use node_api::Verb;
 use node_api::reply::{Member, MemberState, Members};
 
 use super::{ApiRequest, CONNECT_TIMEOUT, Machine, Site, Target, fan_out};
-use crate::cluster::private_file::{self, Readers};
 
 /// The last list, for the time when no control plane has one.
 const CACHE: &str = "members.json";

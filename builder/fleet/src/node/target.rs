@@ -6,6 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use cluster::directory::MACHINES;
+use cluster::git;
+use cluster::node_api::{ADMIN, CA_FILE, DIRECTORY, Inventory, InventoryMachine, MACHINES_FILE};
+use cluster::usage::Contact;
 use jiff::{SignedDuration, Timestamp};
 use machine_config::MachineName;
 use node_api::Role;
@@ -19,10 +23,6 @@ use super::Pools;
 use super::discovery::Discovery;
 use super::site::{OutsideLab, Site};
 use super::verifier::Verifier;
-use crate::cluster::directory::MACHINES;
-use crate::cluster::git;
-use crate::cluster::node_api::{ADMIN, CA_FILE, DIRECTORY, Inventory, InventoryMachine, MACHINES_FILE};
-use crate::cluster::usage::Contact;
 
 const WARN_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
 
@@ -233,12 +233,13 @@ fn with_pools(ca: &[u8], certificate: &[u8], key: &[u8], pools: BTreeSet<String>
 
 #[cfg(test)]
 mod tests {
+    use cluster::examples;
+
     use super::*;
-    use crate::cluster::description;
 
     #[test]
     fn machines_are_selected_by_name() {
-        let plan = description::demo();
+        let plan = examples::plan(examples::DEMO).unwrap();
         let inventory = Inventory::of(&plan);
         let select = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();

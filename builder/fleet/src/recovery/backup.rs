@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use cluster::directory;
 use crypto_secretbox::{AeadInPlace as _, KeyInit as _, XSalsa20Poly1305};
 use jiff::Timestamp;
 use machine_config::encryption::{EncryptionKey, EncryptionKeys};
@@ -13,7 +14,6 @@ use serde_json::Value;
 use trust::pki::CertInfo;
 
 use super::{bolt, snapshot};
-use crate::cluster::directory;
 
 /// The API server begins each encrypted value with this, the key's number and a colon.
 const ENCRYPTED: &[u8] = b"k8s:enc:secretbox:v1:key";

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
+use cluster::Plan;
 use ipnet::IpNet;
 use machine_config::Part;
 use machine_config::encryption::EncryptionKeys;
@@ -12,7 +13,6 @@ use progress::{Amount, Outcome};
 use serde::{Deserialize, Serialize};
 
 use super::{Backup, Recovery};
-use crate::cluster::Plan;
 use crate::kubernetes::Kubernetes;
 
 /// They would change the objects before they are read, or start pods.
@@ -154,15 +154,16 @@ async fn needs_webhook(api: &Kubernetes, resource: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use cluster::examples;
+
     use super::*;
-    use crate::cluster::description::{demo, parse_shipped};
 
     #[test]
     fn the_labs_machines_avoid_the_subnets_of_the_real_cluster() {
-        let mut real = demo();
+        let mut real = examples::plan(examples::DEMO).unwrap();
         real.network.pods = "10.64.0.0/10".parse().unwrap();
         real.network.services = "172.30.0.0/16".parse().unwrap();
-        let lab = parse_shipped(&description(&real).unwrap()).unwrap();
+        let lab = examples::plan(&description(&real).unwrap()).unwrap();
         assert_eq!(lab.network.machines.joined(), "192.168.77.0/24");
         assert_eq!(lab.network.services, real.network.services);
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use cluster::git;
 use jiff::Timestamp;
 use node_api::Verb;
 use node_api::reply::Etcd;
@@ -14,7 +15,6 @@ use node_api::request::EtcdSnapshotRequest;
 use progress::{Amount, Outcome, Progress};
 use sha2::{Digest, Sha256};
 
-use crate::cluster::git;
 use crate::node::fan_out::{self, Reply};
 use crate::node::{ApiRequest, Connection, Machine, Target};
 

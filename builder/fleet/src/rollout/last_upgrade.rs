@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
+use cluster::private_file::{self, Readers};
 use jiff::Timestamp;
 use machine_config::Part;
 use semver::Version;
@@ -16,7 +17,6 @@ use serde_json::json;
 use super::lock;
 use super::machine::{Machine, System};
 use super::systems::{self, Systems};
-use crate::cluster::private_file::{self, Readers};
 use crate::kubernetes::Kubernetes;
 use crate::kubernetes::objects::Lease;
 use crate::recovery::snapshot;

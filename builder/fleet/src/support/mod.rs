@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use cluster::{directory, text};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt as _, stream};
@@ -18,7 +19,6 @@ use progress::{Amount, Outcome, Progress};
 use serde_json::{Value, json};
 
 use self::scrub::{Known, Scrubber};
-use crate::cluster::{directory, text};
 use crate::kubernetes::Kubernetes;
 use crate::node::{Machine, Target};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use fleet::cluster::directory;
+use cluster::directory;
 use fleet::kubernetes::Kubernetes;
 use fleet::node::{CONNECT_TIMEOUT, Target};
 use fleet::recovery::snapshot;

@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
+use cluster::create::write_inventory;
+use cluster::node_api::{DIRECTORY, Inventory, MACHINES_FILE};
 use machine_config::PlainConfig;
 use node_api::Verb;
 use node_api::reply::Config;
 
 use super::super::Cluster;
-use crate::cluster::create::write_inventory;
-use crate::cluster::node_api::{DIRECTORY, Inventory, MACHINES_FILE};
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Machine, Target, fan_out};
 
 /// The list of machines before the last move.

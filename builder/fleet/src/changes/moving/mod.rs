@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use cluster::directory;
 use futures_util::{StreamExt as _, stream};
 use jiff::Timestamp;
 use machine_config::link::Traffic;
@@ -23,7 +24,6 @@ use node_api::request::EndRequest;
 use progress::{Amount, Outcome};
 
 use super::Cluster;
-use crate::cluster::directory;
 use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
 use crate::recovery::snapshot;
 use crate::rollout::configure::configure;
