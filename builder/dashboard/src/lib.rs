@@ -1,6 +1,7 @@
-//! The dashboard's page, and its server on this computer. `fleet::monitor` has the data.
+//! The web dashboard: `monitor` watches a cluster, and `server` serves the page on this computer.
 
 mod guard;
+pub mod monitor;
 mod server;
 
 pub use guard::Guard;

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use fleet::monitor::Monitor;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -19,6 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::guard::{Guard, Refusal};
+use crate::monitor::Monitor;
 
 /// A browser opens six.
 const CONNECTIONS_MAX: usize = 32;

@@ -33,7 +33,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("cluster", &["image-format", "images", "machine-config", "node-api", "trust"]),
     ("fleet", &["cluster", "image-format", "images", "machine-config", "node-api", "progress", "trust"]),
     ("images", &["image-format", "machine-config", "node-api", "progress", "trust"]),
-    ("dashboard", &["fleet"]),
+    ("dashboard", &["fleet", "node-api"]),
     ("lab-boot", &["image-format", "lab"]),
     ("lab-registry", &["image-format"]),
     ("progress", &[]),

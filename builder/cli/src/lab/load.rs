@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fleet::kubernetes::objects::{self, List};
-use fleet::monitor::pods::{self, Phase, Pod};
+use fleet::pods::{self, Phase, Pod};
 use indicatif::HumanBytes;
 use lab::{LabDir, LabName};
 use lab_registry::ImageStore;

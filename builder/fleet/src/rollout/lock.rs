@@ -21,10 +21,10 @@ use crate::kubernetes::{Kubernetes, KubernetesError};
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 const NAME: &str = "slipway-upgrade";
 /// Where the Lease is.
-pub(crate) const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/slipway-upgrade";
+pub const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/slipway-upgrade";
 /// The annotation with the machines, with commas between them.
 const MACHINES: &str = "slipway-machines";
-pub(crate) const LIFETIME: Duration = Duration::from_secs(60);
+pub const LIFETIME: Duration = Duration::from_secs(60);
 /// While the endpoint changes, neither the old nor the new one may answer for some minutes.
 const MOVING_LIFETIME: Duration = Duration::from_mins(10);
 const MOVING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -229,7 +229,7 @@ impl Holder {
 }
 
 /// The machines under way.
-pub(crate) fn machines(lease: &Lease) -> Vec<String> {
+pub fn machines(lease: &Lease) -> Vec<String> {
     let names = lease.metadata.annotations.get(MACHINES).map_or("", String::as_str);
     names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }

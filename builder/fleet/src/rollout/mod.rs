@@ -11,7 +11,7 @@ mod failed;
 pub mod fleet;
 mod interrupt;
 mod last_upgrade;
-pub(crate) mod lock;
+pub mod lock;
 pub mod machine;
 mod observe;
 pub mod out_of_service;

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use dashboard::monitor::Monitor;
 use dashboard::{Guard, Server};
-use fleet::monitor::Monitor;
 use tokio::net::TcpListener;
 
 use crate::node::target_args::TargetArgs;

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use fleet::node::Target;
+use fleet::node::site::OutsideLab;
 use node_api::reply::{Certificate, Etcd, Status, Upgrade};
 
 use super::change::Change;
 use super::history::Series;
 use super::objects::Objects;
 use super::requests::Requests;
-use crate::node::Target;
-use crate::node::site::OutsideLab;
 
 #[derive(Debug)]
 pub struct State {
@@ -26,7 +26,7 @@ pub struct State {
 
 #[derive(Debug)]
 pub struct Machine {
-    pub target: crate::node::Machine,
+    pub target: fleet::node::Machine,
     pub name: String,
     pub role: String,
     pub outside: Option<OutsideLab>,
@@ -100,7 +100,7 @@ impl KubernetesState {
 }
 
 impl Machine {
-    pub fn new(machine: &crate::node::Machine, now: Instant) -> Self {
+    pub fn new(machine: &fleet::node::Machine, now: Instant) -> Self {
         Self {
             target: machine.clone(),
             name: machine.name.clone(),

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use cluster::node_api::Inventory;
 use cluster::{Plan, create, directory};
+use dashboard::monitor::Monitor;
+use dashboard::monitor::overview::Level;
 use fleet::changes::{Cluster, Signer, Surroundings};
-use fleet::monitor::Monitor;
-use fleet::monitor::overview::Level;
 use fleet::node::site::LabPorts;
 use fleet::node::{ApiRequest, Site, Target, fan_out};
 use http_body_util::{BodyExt as _, Full};

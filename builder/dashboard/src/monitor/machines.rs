@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use fleet::node::{ApiRequest, Connection, Machine, Target};
 use node_api::Verb;
 use node_api::reply::{Certificates, Status};
 use serde::de::DeserializeOwned;
@@ -13,7 +14,6 @@ use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use super::state::Machine as MachineState;
-use crate::node::{ApiRequest, Connection, Machine, Target};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(5);

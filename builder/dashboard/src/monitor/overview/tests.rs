@@ -1,11 +1,11 @@
 use std::time::Duration;
 
+use fleet::node::{Machine as TargetMachine, Target};
 use node_api::reply::{Alarm, Certificate, Cpu, Memory, Status};
 use serde_json::{Value, json};
 
 use super::*;
 use crate::monitor::problems::Advice;
-use crate::node::{Machine as TargetMachine, Target};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -94,7 +94,7 @@ fn machines_under_way_are_no_problem_until_the_change_is_interrupted() {
         "metadata": { "annotations": { "slipway-machines": "w2" } },
         "spec": { "holderIdentity": "ann@laptop" },
     });
-    state.kubernetes.as_mut().unwrap().change.update(crate::kubernetes::objects::of(&lease), begin);
+    state.kubernetes.as_mut().unwrap().change.update(serde_json::from_value(lease).unwrap(), begin);
     assert_eq!(
         levels(&of(&state, begin, Timestamp::UNIX_EPOCH)),
         [(Level::Good, "up"), (Level::Busy, "changing")]

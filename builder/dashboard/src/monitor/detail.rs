@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use fleet::node::{ApiRequest, Connection};
 use node_api::Verb;
 use node_api::reply::{Event, LogLine, Service, Services, Status};
 use node_api::request::{EventQuery, LogQuery};
@@ -12,7 +13,6 @@ use tokio::time::timeout;
 
 use super::Monitor;
 use super::history::Series;
-use crate::node::{ApiRequest, Connection};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Log lines and events.

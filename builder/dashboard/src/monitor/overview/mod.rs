@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use fleet::pods::Phase;
 use jiff::Timestamp;
 use node_api::reply::{Stage, UpgradePhase};
 use serde::Serialize;
 
 use super::history::{SAMPLE_INTERVAL, Series};
 use super::objects::{Key, Object, Workload};
-use super::pods::Phase;
 use super::problems::{self, Problem};
 use super::state::{KubernetesState, Machine, State, used_memory};
 

@@ -9,7 +9,6 @@ mod kubernetes;
 mod machines;
 mod objects;
 pub mod overview;
-pub mod pods;
 mod problems;
 mod requests;
 mod state;
@@ -17,12 +16,12 @@ mod state;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use fleet::kubernetes::Kubernetes;
+use fleet::node::Target;
 use jiff::Timestamp;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::kubernetes::Kubernetes;
-use crate::node::Target;
 use history::SAMPLE_INTERVAL;
 use overview::Overview;
 use state::State;

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use crate::kubernetes::objects::Lease;
-use crate::rollout::lock;
+use fleet::kubernetes::objects::Lease;
+use fleet::rollout::lock;
 
 /// The lock as it was read last.
 #[derive(Debug, Default)]
@@ -49,10 +49,11 @@ mod tests {
     #[test]
     fn a_lock_that_nobody_renews_is_an_interrupted_change() {
         let lease = |holder: Option<&str>, machines: &str, renewed: &str| {
-            crate::kubernetes::objects::of(&json!({
+            serde_json::from_value(json!({
                 "metadata": { "annotations": { "slipway-machines": machines } },
                 "spec": { "holderIdentity": holder, "renewTime": renewed },
             }))
+            .unwrap()
         };
         let (mut change, begin) = (Change::default(), Instant::now());
         let at = |seconds| begin + Duration::from_secs(seconds);

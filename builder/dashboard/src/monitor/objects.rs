@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fleet::kubernetes::objects as api;
+use fleet::pods::{self, Pod};
 use jiff::Timestamp;
 use node_api::reply::Alarm;
 use serde::Deserialize as _;
 use serde_json::Value;
-
-use super::pods::{self, Pod};
-use crate::kubernetes::objects as api;
 
 /// Kinds and the paths of their lists.
 pub const KINDS: [(&str, &str); 7] = [
@@ -127,7 +126,7 @@ fn workload(kind: &str, api::Workload { metadata, spec, status }: &api::Workload
 #[cfg(test)]
 impl Objects {
     pub fn apply(&mut self, kind: &'static str, object: &Value, is_deleted: bool) -> Key {
-        let api::Object { metadata } = api::of(object);
+        let api::Object { metadata } = serde::Deserialize::deserialize(object).unwrap();
         let key = Key { namespace: metadata.namespace, kind, name: metadata.name };
         self.set(key.clone(), (!is_deleted).then(|| parse(kind, object).unwrap()));
         key
@@ -143,7 +142,8 @@ mod tests {
     #[test]
     fn workloads_count_their_pods() {
         let of = |kind, object: Value| {
-            let Workload { wanted, ready, problem, .. } = workload(kind, &api::of(&object));
+            let Workload { wanted, ready, problem, .. } =
+                workload(kind, &serde::Deserialize::deserialize(&object).unwrap());
             (wanted, ready, problem.unwrap_or_default())
         };
         let failure = json!([{ "type": "ReplicaFailure", "status": "True", "message": "exceeded quota" }]);

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use fleet::kubernetes::objects::Object;
+use fleet::kubernetes::{Kubernetes, KubernetesError};
+use fleet::rollout::lock;
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,9 +16,6 @@ use tokio::time::sleep;
 use super::Shared;
 use super::objects::{self, KINDS, Key};
 use super::state::KubernetesState;
-use crate::kubernetes::objects::Object;
-use crate::kubernetes::{Kubernetes, KubernetesError};
-use crate::rollout::lock;
 
 /// Of requests for the lock, which also show that the API answers.
 const LOCK_INTERVAL: Duration = Duration::from_secs(2);
