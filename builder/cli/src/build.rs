@@ -4,20 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use cluster::{Plan, directory, keys};
 use images::build::{BuildContext, Options};
 use images::cache::Policy;
-use images::compose::TrustedKey;
 use images::emit::{Medium, RoleImage, SecureBootKey, Signatures};
 use images::lock::own;
 use images::make::{Made, Order, make};
 use images::profile::{ComponentName, Profiles};
 use images::size::{Sizes, mib};
+use lab_cluster::artifacts::OUT;
+use lab_cluster::{Context as _, freshness};
 use machine_config::Arch;
 use serde_json::json;
 
-use crate::{Context, OUT, freshness};
+use crate::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -106,9 +107,9 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
         crate::keys::create_first(context)?;
     }
     // Before the build, during which the user may edit files.
-    let inputs = args.is_plain().then(|| freshness::inputs(context)).transpose()?;
+    let inputs = args.is_plain().then(|| context.inputs()).transpose()?;
     let order = Order {
-        trusted: if has_keys { trusted(&args.trust_keys)? } else { Vec::new() },
+        trusted: if has_keys { keys::trusted(&args.trust_keys)? } else { Vec::new() },
         // Now, because it may ask for a passphrase.
         signer: match args.media.contains(&Medium::Update) {
             true => Some(Arc::new(keys::load_signing_key(args.update_key.as_deref())?)),
@@ -192,47 +193,6 @@ pub fn roles_of(plan: &Plan) -> BTreeMap<Arch, Vec<String>> {
 pub fn signatures() -> anyhow::Result<Signatures> {
     let key = SecureBootKey::in_directory(&keys::default_directory()?);
     Ok(if key.exists() { Signatures::Key(key) } else { Signatures::None })
-}
-
-/// Reads the public keys that images trust: `files`, or all of the key directory.
-pub fn trusted(files: &[PathBuf]) -> anyhow::Result<Vec<TrustedKey>> {
-    if !files.is_empty() {
-        return read_keys(files);
-    }
-    let found = default_keys()?;
-    ensure!(
-        !found.is_empty(),
-        "{} has no public key for images to trust: create one with `slipway keys new`, or pass --trust-key FILE.pub",
-        keys::default_directory()?.display()
-    );
-    Ok(found)
-}
-
-fn read_keys(files: &[PathBuf]) -> anyhow::Result<Vec<TrustedKey>> {
-    files
-        .iter()
-        .map(|file| {
-            let reading = || format!("reading the public key {}", file.display());
-            let text = std::fs::read_to_string(file).with_context(reading)?;
-            TrustedKey::parse(&text).with_context(reading)
-        })
-        .collect()
-}
-
-/// All public keys of the key directory.
-pub fn default_keys() -> anyhow::Result<Vec<TrustedKey>> {
-    let directory = keys::default_directory()?;
-    let mut found = Vec::new();
-    if let Ok(entries) = std::fs::read_dir(&directory) {
-        for entry in entries {
-            let path = entry.with_context(|| format!("listing {}", directory.display()))?.path();
-            if path.extension().is_some_and(|extension| extension == "pub") {
-                found.push(path);
-            }
-        }
-    }
-    found.sort();
-    read_keys(&found)
 }
 
 fn report(made: Made<'_>, context: &Context) {

@@ -8,11 +8,11 @@ use cluster::keys;
 use images::cache::{Filled, Policy, Trust, Writer};
 use images::make;
 use images::profile::ComponentName;
+use lab_cluster::freshness::{KUBECTL, UML_KERNEL};
 use machine_config::Arch;
 use serde_json::json;
 use trust::envelope::PublicKey;
 
-use crate::freshness::{KUBECTL, UML_KERNEL};
 use crate::mirror::HEADING;
 use crate::{Context, build};
 
@@ -47,7 +47,7 @@ impl CacheArgs {
             return Ok(Trust::Digest(digest.to_lowercase().parse().context("reading --cache-digest")?));
         }
         let Some(key) = given(self.cache_key.as_deref()) else {
-            let own = build::default_keys()?.into_iter().map(|key| PublicKey::parse(key.text()));
+            let own = keys::trusted_by_default()?.into_iter().map(|key| PublicKey::parse(key.text()));
             return Ok(Trust::Keys(own.collect::<Result<_, _>>()?));
         };
         let key = PublicKey::parse(key).or_else(|_| keys::load_public_key(Path::new(key)));

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use cluster::keys;
+use image_format::Digest;
 use images::build::{BuildContext, Options};
 use images::lock::Lock;
 use images::profile::{Catalog, Profiles};
-use images::store::Store;
+use images::store::{KeyHasher, Store};
 use progress::Progress;
 
 use crate::{cache, mirror, node, sources};
@@ -104,6 +106,42 @@ impl Context {
             false => self.progress.error(&text),
         }
         ExitCode::FAILURE
+    }
+}
+
+impl lab_cluster::Context for Context {
+    fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    fn verbosity(&self) -> u8 {
+        self.verbose
+    }
+
+    fn catalog(&self) -> anyhow::Result<Catalog> {
+        Context::catalog(self)
+    }
+
+    fn build(&self) -> anyhow::Result<BuildContext> {
+        Context::build(self)
+    }
+
+    /// The digest of this program's sources, those of the checkout, and the keys that images trust.
+    ///
+    /// It also changes with sources that no image has. The store then has all results.
+    fn inputs(&self) -> anyhow::Result<Digest> {
+        let mut key = KeyHasher::new("out 1").field("program", sources::digest().as_bytes());
+        if let Some(root) = self.checkout()? {
+            key = key.field("checkout", sources::digest_of_checkout(&root)?.as_bytes());
+        }
+        // Earlier images may contain programs from a cache.
+        if self.cache.no_cache {
+            key = key.field("no-cache", "");
+        }
+        Ok(keys::trusted_by_default()?
+            .iter()
+            .fold(key, |key, trusted| key.field("key", trusted.text()))
+            .finish())
     }
 }
 

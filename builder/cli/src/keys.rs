@@ -147,7 +147,7 @@ fn create(directory: &Path, passphrase: Option<String>) -> Result<()> {
 pub(crate) fn create_first(context: &Context) -> Result<()> {
     let directory = keys::default_directory()?;
     let secret = keys::secret_path(&directory);
-    if secret.exists() || !crate::build::default_keys()?.is_empty() {
+    if secret.exists() || !keys::trusted_by_default()?.is_empty() {
         return Ok(());
     }
     let passphrase = keys::passphrase_from_environment();

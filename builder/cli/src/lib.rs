@@ -1,6 +1,6 @@
 //! The commands: one file each, with `Args` and `run`. Results go to stdout, progress and logs to stderr.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use clap::{Parser, Subcommand};
@@ -13,11 +13,9 @@ pub mod completion;
 pub mod config;
 mod context;
 pub mod fetch;
-mod freshness;
 pub mod help;
 pub mod inspect;
 pub mod keys;
-#[cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 pub mod lab;
 pub mod lock;
 pub mod man;
@@ -147,36 +145,5 @@ impl Cli {
             Verb::Completion(args) => completion::run(&args),
             Verb::Man(args) => man::run(&args, context),
         }
-    }
-}
-
-/// Where `slipway build` puts images.
-const OUT: &str = "out";
-
-/// The directory of images: the named one, or `images` beside this program as in a release, or `out`.
-fn image_directory(named: Option<&Path>) -> PathBuf {
-    let program = std::env::current_exe().unwrap_or_default();
-    match named {
-        Some(directory) => directory.to_owned(),
-        None => images_beside(&program).unwrap_or_else(|| PathBuf::from(OUT)),
-    }
-}
-
-fn images_beside(program: &Path) -> Option<PathBuf> {
-    Some(program.parent()?.join("images")).filter(|images| images.is_dir())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn images_of_a_release_are_beside_its_program() {
-        let release = tempfile::tempdir().unwrap();
-        let program = release.path().join("slipway");
-        assert_eq!(images_beside(&program), None);
-        std::fs::create_dir(release.path().join("images")).unwrap();
-        assert_eq!(images_beside(&program), Some(release.path().join("images")));
-        assert_eq!(image_directory(Some(Path::new("mine"))), Path::new("mine"));
     }
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
+use cluster::keys;
 use machine_config::Arch;
 
 use crate::{Context, build};
@@ -36,7 +37,7 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
         (None, None) => bail!("name the role of {} with --role", file.display()),
     };
     let (role, arch) = Arch::split(&role);
-    let trusted = if args.trust_first { Vec::new() } else { build::trusted(&args.trust_keys)? };
+    let trusted = if args.trust_first { Vec::new() } else { keys::trusted(&args.trust_keys)? };
     let mut build = context.build()?;
     // Programs from a cache would prove nothing about the sources.
     build.options.cache = images::cache::Policy::Never;

@@ -4,7 +4,8 @@ use std::fs;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use images::compose::TrustedKey;
 use trust::envelope::PublicKey;
 use trust::signing::SigningKey;
 
@@ -64,4 +65,45 @@ pub fn load_public_key(path: &Path) -> Result<PublicKey> {
     let text =
         fs::read_to_string(path).with_context(|| format!("reading the public key {}", path.display()))?;
     PublicKey::parse(&text).with_context(|| format!("reading {}", path.display()))
+}
+
+/// Reads the public keys that images trust: `files`, or all of the key directory.
+pub fn trusted(files: &[PathBuf]) -> Result<Vec<TrustedKey>> {
+    if !files.is_empty() {
+        return read_keys(files);
+    }
+    let found = trusted_by_default()?;
+    ensure!(
+        !found.is_empty(),
+        "{} has no public key for images to trust: create one with `slipway keys new`, or pass --trust-key FILE.pub",
+        default_directory()?.display()
+    );
+    Ok(found)
+}
+
+/// All public keys of the key directory.
+pub fn trusted_by_default() -> Result<Vec<TrustedKey>> {
+    let directory = default_directory()?;
+    let mut found = Vec::new();
+    if let Ok(entries) = std::fs::read_dir(&directory) {
+        for entry in entries {
+            let path = entry.with_context(|| format!("listing {}", directory.display()))?.path();
+            if path.extension().is_some_and(|extension| extension == "pub") {
+                found.push(path);
+            }
+        }
+    }
+    found.sort();
+    read_keys(&found)
+}
+
+fn read_keys(files: &[PathBuf]) -> Result<Vec<TrustedKey>> {
+    files
+        .iter()
+        .map(|file| {
+            let reading = || format!("reading the public key {}", file.display());
+            let text = std::fs::read_to_string(file).with_context(reading)?;
+            TrustedKey::parse(&text).with_context(reading)
+        })
+        .collect()
 }

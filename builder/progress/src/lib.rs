@@ -127,6 +127,13 @@ impl Progress {
         }
     }
 
+    /// A note for people, which JSON output leaves out.
+    pub fn hint(&self, text: &str) {
+        if !matches!(*self.mode, Mode::Json) {
+            self.note(text);
+        }
+    }
+
     /// Reports the error that ends the command.
     pub fn error(&self, text: &str) {
         if let Mode::Json = &*self.mode {

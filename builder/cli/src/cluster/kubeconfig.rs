@@ -6,10 +6,11 @@ use anyhow::{Context as _, Result};
 use cluster::admin::{self, User};
 use cluster::directory;
 use jiff::Timestamp;
+use lab_cluster::place::{NoLab, Place};
+use lab_cluster::running;
 
 use crate::Context;
-use crate::lab::place::{NoLab, Place};
-use crate::lab::running;
+use crate::lab::target::announce;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -29,7 +30,7 @@ pub struct Args {
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    let place = Place::of_directory(&args.cluster, args.no_lab)?;
+    let place = Place::of_directory(&args.cluster, args.no_lab).inspect(announce)?;
     let plan = directory::read_plan(&args.cluster, &context.catalog()?)?;
     let secrets = directory::read_secrets(&place.directory)?;
     let user = match &args.user {

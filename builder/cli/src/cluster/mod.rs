@@ -24,13 +24,14 @@ use cluster::private_file::{self, Readers};
 use cluster::{Plan, directory, files, git};
 use fleet::changes::{Cluster, Signer, Surroundings};
 use jiff::Timestamp;
+use lab_cluster::place::{NoLab, Place};
+use lab_cluster::running;
 use machine_config::MachineName;
 use serde_json::{Value, json};
 
 use self::directory_arg::DirectoryArg;
 use crate::Context;
-use crate::lab::place::{NoLab, Place, marked};
-use crate::lab::running;
+use crate::lab::target::{announce, marked};
 use crate::node::{operator, runtime};
 
 /// Create clusters and their credentials
@@ -79,7 +80,7 @@ struct ClusterArgs {
 impl ClusterArgs {
     /// A lab's copy gets the edits of the named directory.
     fn place(&self, context: &Context) -> Result<Place> {
-        let place = Place::of_directory(self.directory.path()?, self.no_lab)?;
+        let place = Place::of_directory(self.directory.path()?, self.no_lab).inspect(announce)?;
         if let Some(original) = &place.original {
             Described::read(original, &context.catalog()?)?.write(&place.directory)?;
         }

@@ -6,12 +6,12 @@ use anyhow::Result;
 use cluster::directory;
 use cluster::node_api::Inventory;
 use fleet::changes::{Move, MoveOptions, Signer};
+use lab_cluster::running;
 use machine_config::host::bare_host;
 use serde_json::json;
 
 use super::{ClusterArgs, change, marked};
 use crate::Context;
-use crate::lab::running;
 use crate::node::confirm::confirm;
 
 #[derive(Debug, clap::Args)]

@@ -6,9 +6,9 @@ use std::thread;
 use anyhow::{Context as _, Result, anyhow};
 use fleet::changes::{Cluster, Signer, Surroundings};
 use fleet::node::Site;
+use lab_cluster::rehearsal::Rehearsal;
 
 use super::ClusterArgs;
-use crate::lab::Rehearsal;
 use crate::node::upgrade_build::build_for_rehearsal;
 use crate::node::{operator, runtime};
 use crate::{Context, build};

@@ -5,9 +5,8 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use lab::{Error, LabName, Labs};
-
-use super::{MachineName, labs};
+use lab::Error;
+use lab_cluster::MachineName;
 
 /// How often `--follow` reads the log.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,12 +22,11 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let labs = labs()?;
-    let (lab, machine) = args.machine.find(&labs)?;
-    let path = labs.dir(&lab).console(machine);
+    let (lab, machine) = args.machine.find()?;
+    let path = lab.dir.console(machine);
     let mut file = File::open(&path).with_context(|| format!("opening {}", path.display()))?;
     loop {
-        let running = args.follow && is_running(&labs, &lab);
+        let running = args.follow && !matches!(lab.open(), Err(Error::NotRunning(_) | Error::NoSuchLab(_)));
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).with_context(|| format!("reading {}", path.display()))?;
         let mut out = std::io::stdout().lock();
@@ -38,8 +36,4 @@ pub fn run(args: &Args) -> Result<()> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-}
-
-fn is_running(labs: &Labs, lab: &LabName) -> bool {
-    !matches!(labs.open(lab), Err(Error::NotRunning(_) | Error::NoSuchLab(_)))
 }

@@ -1,10 +1,9 @@
 //! `slipway lab fault`: injects faults into the machines of a running lab and their network.
 
 use anyhow::{Result, bail};
-use lab::{Fault, LabName, Labs};
+use lab::Fault;
+use lab_cluster::{Lab, MachineName};
 use machine_config::span;
-
-use super::{MachineName, find_lab, labs};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -108,21 +107,20 @@ fn offset(text: &str) -> Result<i64, String> {
 }
 
 pub fn run(args: Args) -> Result<()> {
-    let labs = labs()?;
     match (args.fault, args.partition, args.clear) {
         (Some(verb), None, false) => {
             let Some(target) = args.target else { bail!("name the machine: slipway lab fault MACHINE …") };
             let target: MachineName = target.parse()?;
-            let (lab, machine) = target.find(&labs)?;
-            labs.open(&lab)?.add_fault(machine, verb.fault())?;
+            let (lab, machine) = target.find()?;
+            lab.open()?.add_fault(machine, verb.fault())?;
         }
-        (None, Some(Groups(groups)), false) => match target(&labs, args.target.as_deref())? {
-            (lab, None) => labs.open(&lab)?.partition(groups)?,
+        (None, Some(Groups(groups)), false) => match target(args.target.as_deref())? {
+            (lab, None) => lab.open()?.partition(groups)?,
             (_, Some(machine)) => bail!("--partition needs a lab, and {machine} is a machine"),
         },
         (None, None, true) => {
-            let (lab, machine) = target(&labs, args.target.as_deref())?;
-            labs.open(&lab)?.clear_faults(machine.as_deref())?;
+            let (lab, machine) = target(args.target.as_deref())?;
+            lab.open()?.clear_faults(machine.as_deref())?;
         }
         _ => bail!("name one fault, --partition or --clear"),
     }
@@ -130,15 +128,13 @@ pub fn run(args: Args) -> Result<()> {
 }
 
 /// A lab, or one of its machines.
-fn target(labs: &Labs, name: Option<&str>) -> Result<(LabName, Option<String>)> {
-    let Some(name) = name else { return Ok((find_lab(labs, None)?, None)) };
-    if let Ok(lab) = name.parse::<LabName>()
-        && labs.dir(&lab).is_lab()
-    {
+fn target(name: Option<&str>) -> Result<(Lab, Option<String>)> {
+    let Some(name) = name else { return Ok((Lab::find(None)?, None)) };
+    if let Some(lab) = name.parse().ok().and_then(|name| Lab::find(Some(&name)).ok()) {
         return Ok((lab, None));
     }
     let machine: MachineName = name.parse()?;
-    let (lab, machine) = machine.find(labs)?;
+    let (lab, machine) = machine.find()?;
     Ok((lab, Some(machine.to_owned())))
 }
 

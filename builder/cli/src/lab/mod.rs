@@ -1,49 +1,27 @@
 //! `slipway lab`: a cluster of virtual machines on this host, without root and without KVM.
 
-mod artifacts;
-mod cables;
-mod cloud;
 mod console;
-mod down;
-mod driver;
-mod failure;
 mod fault;
-mod forward;
-mod hardware;
-mod kubeconfig;
-mod kubectl;
-mod list;
-mod load;
 mod machine;
-mod network_boot;
-pub mod place;
-mod pool;
-mod qemu;
-mod record;
-mod refresh;
-mod rehearsal;
-pub mod running;
-mod secure_boot;
-mod setup;
 mod status;
-mod throwaway;
+pub mod target;
 mod timeline;
 mod up;
-mod watch;
 
-use std::fmt;
-use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
-use std::str::FromStr;
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
-use cluster::config_disk;
-use lab::{HostService, LabName, Labs, Protocol};
+use anyhow::{Context as _, Result};
+use lab::LabName;
+use lab_cluster::record::kubeconfig_path;
+use lab_cluster::{Lab, MachineName, driver, labs, pool};
+use serde_json::json;
 
 use crate::Context;
-
-pub use rehearsal::Rehearsal;
-pub use throwaway::{Throwaway, ThrowawayArgs};
 
 /// A cluster on this host.
 #[derive(Debug, clap::Args)]
@@ -62,27 +40,66 @@ impl Args {
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
     /// Boot a cluster and wait until its nodes are Ready
-    Up(Box<up::Args>),
+    Up(Box<lab_cluster::up::Options>),
     /// Show each machine's stage, services and last problem
     Status(LabArg),
     /// Print a machine's console since power-on
     Console(console::Args),
     /// Run kubectl against a lab's cluster
-    Kubectl(kubectl::Args),
+    Kubectl {
+        #[command(flatten)]
+        lab: LabArg,
+        /// Arguments of kubectl
+        #[arg(last = true, value_name = "ARGS")]
+        args: Vec<OsString>,
+    },
     /// Print the path of a lab's kubeconfig, for programs such as kubectl
     Kubeconfig(LabArg),
     /// Put local images on the nodes of a running lab
-    Load(load::Args),
+    Load {
+        /// Archive of docker save, or OCI image layout (directory or tar file), also compressed with gzip, xz or zstd
+        #[arg(required = true, value_name = "IMAGE")]
+        images: Vec<PathBuf>,
+        /// Lab name. Default: the only running lab
+        #[arg(long)]
+        lab: Option<LabName>,
+    },
     /// Run the QEMU that labs use, with your own arguments
-    Qemu(qemu::Args),
+    Qemu {
+        /// QEMU program, or directory with unpacked Debian packages. Default: the locked QEMU
+        #[arg(long, value_name = "PATH")]
+        qemu: Option<PathBuf>,
+        /// Arguments of QEMU
+        #[arg(last = true, value_name = "ARGS")]
+        args: Vec<OsString>,
+    },
     /// Switch single machines on and off
     Machine(machine::Args),
     /// Add or remove members of a pool, as an autoscaling group would
-    Pool(pool::Args),
+    Pool {
+        /// Pool name, with its lab if several run
+        #[arg(value_name = "[LAB/]POOL")]
+        pool: MachineName,
+        /// Number of machines. Those above it shut down, and new ones get blank disks
+        count: usize,
+        /// Start all new machines at once and return, for example if they need approval. Default: boot two per CPU at a time
+        #[arg(long)]
+        no_wait: bool,
+        /// Fail if a new machine is not up this long after its start
+        #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+        timeout: u64,
+    },
     /// Inject faults: links, partitions, hanging machines, disks, clocks
     Fault(fault::Args),
     /// Forward a port of this host to an address in the lab, such as that of a LoadBalancer Service, and print the port
-    Forward(forward::Args),
+    Forward {
+        /// Address and TCP port in the lab, such as 10.77.0.240:80
+        #[arg(value_name = "ADDRESS:PORT")]
+        target: SocketAddr,
+        /// Lab name. Default: the only running lab
+        #[arg(long)]
+        lab: Option<LabName>,
+    },
     /// Show the milestones of each machine's last boot
     Timeline(LabArg),
     /// List the labs of this user
@@ -101,58 +118,37 @@ enum Verb {
 
 pub fn run(args: Args, context: &Context) -> Result<()> {
     match args.verb {
-        Verb::Up(args) => up::run(*args, context),
-        Verb::Status(args) => status::run(&args, context),
+        Verb::Up(args) => up::run(&args, context),
+        Verb::Status(args) => status::run(&args.find()?, context),
         Verb::Console(args) => console::run(&args),
-        Verb::Kubectl(args) => kubectl::run(&args),
-        Verb::Kubeconfig(args) => kubeconfig::run(&args),
-        Verb::Load(args) => load::run(&args, context),
-        Verb::Qemu(args) => qemu::run(&args, context),
+        Verb::Kubectl { lab, args } => exec(lab.find()?.kubectl()?.args(args)),
+        Verb::Kubeconfig(args) => args.find().map(|lab| println!("{}", kubeconfig_path(&lab.dir).display())),
+        Verb::Load { images, lab } => load(&Lab::find(lab.as_ref())?, &images, context),
+        Verb::Qemu { qemu, args } => {
+            let wanted = driver::Wanted { named: qemu.as_deref(), hardware: &Default::default() };
+            exec(driver::find(wanted, context)?.command().args(args))
+        }
         Verb::Machine(args) => machine::run(args, context),
-        Verb::Pool(args) => pool::run(&args, context),
+        Verb::Pool { pool: MachineName { lab, machine: pool }, count, no_wait, timeout } => {
+            let (lab, wait) = (Lab::find(lab.as_ref())?, (!no_wait).then(|| Duration::from_secs(timeout)));
+            let (names, added, removed) = pool::resize(&lab, &pool, count, wait, &context.progress)?;
+            match context.json {
+                true => println!("{}", json!({ "pool": pool, "machines": names })),
+                false => println!("pool {pool}: {added} added, {removed} removed, {} in all", names.len()),
+            }
+            Ok(())
+        }
         Verb::Fault(args) => fault::run(args),
-        Verb::Forward(args) => forward::run(&args),
-        Verb::Timeline(args) => timeline::run(&args, context),
-        Verb::List => list::run(context),
-        Verb::Down(args) => down::run(&args, context),
+        Verb::Forward { target, lab } => {
+            println!("{}", Lab::find(lab.as_ref())?.open()?.forward(target)?);
+            Ok(())
+        }
+        Verb::Timeline(args) => timeline::run(&args.find()?, context),
+        Verb::List => list(context),
+        Verb::Down(args) => args.find()?.down(&context.progress),
         #[cfg(target_os = "linux")]
-        Verb::Supervise { publish, directory } => supervise(&directory, &publish),
+        Verb::Supervise { publish, directory } => lab_cluster::supervisor::run(&directory, &publish),
     }
-}
-
-#[cfg(target_os = "linux")]
-fn supervise(directory: &Path, publish: &[u16]) -> Result<()> {
-    let images = lab_registry::ImageStore::of(directory);
-    let registry = HostService {
-        port: lab_registry::server::PORT,
-        protocol: Protocol::Tcp,
-        address: lab_registry::server::start(images)?,
-    };
-    let mut services = vec![registry];
-    services.extend(publish.iter().map(|port| HostService {
-        port: *port,
-        protocol: Protocol::Tcp,
-        address: (Ipv4Addr::LOCALHOST, *port).into(),
-    }));
-    services.extend(cloud::start(lab::LabDir::at(directory))?);
-    services.extend(network_boot::start(&lab::LabDir::at(directory))?);
-    lab::supervise(directory, &services, lab_boot::loader::select)
-        .with_context(|| format!("running the lab in {}", directory.display()))
-}
-
-/// `~/.local/state/slipway`, or below `XDG_STATE_HOME`.
-fn state_directory() -> Result<PathBuf> {
-    let state = std::env::var_os("XDG_STATE_HOME")
-        .map(PathBuf::from)
-        .filter(|path| path.is_absolute())
-        .or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/state")));
-    state
-        .map(|state| state.join("slipway"))
-        .context("finding the directory of labs: neither XDG_STATE_HOME nor HOME is set")
-}
-
-fn labs() -> Result<Labs> {
-    Ok(Labs::in_directory(state_directory()?.join("labs")))
 }
 
 /// The lab of a verb.
@@ -163,68 +159,37 @@ pub struct LabArg {
 }
 
 impl LabArg {
-    fn find(&self, labs: &Labs) -> Result<LabName> {
-        find_lab(labs, self.lab.as_ref())
+    fn find(&self) -> Result<Lab> {
+        Lab::find(self.lab.as_ref())
     }
 }
 
-/// `[LAB/]MACHINE` on the command line.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MachineName {
-    pub lab: Option<LabName>,
-    pub machine: String,
-}
-
-impl FromStr for MachineName {
-    type Err = lab::Error;
-
-    fn from_str(text: &str) -> Result<Self, lab::Error> {
-        Ok(match text.split_once('/') {
-            Some((lab, machine)) => Self { lab: Some(lab.parse()?), machine: machine.to_owned() },
-            None => Self { lab: None, machine: text.to_owned() },
-        })
-    }
-}
-
-impl fmt::Display for MachineName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(lab) = &self.lab {
-            write!(f, "{lab}/")?;
-        }
-        f.write_str(&self.machine)
-    }
-}
-
-impl MachineName {
-    /// The lab, and the machine's name in it.
-    fn find(&self, labs: &Labs) -> Result<(LabName, &str)> {
-        let lab = find_lab(labs, self.lab.as_ref())?;
-        let spec = labs.dir(&lab).read_spec()?;
-        if !spec.machines.iter().any(|known| known.name == self.machine) {
-            let names: Vec<&str> = spec.machines.iter().map(|known| known.name.as_str()).collect();
-            bail!("lab {lab} has no machine named {}; it has {}", self.machine, names.join(", "));
-        }
-        Ok((lab, &self.machine))
-    }
-}
-
-/// The named lab, or else the only running one, or else the only one.
-fn find_lab(labs: &Labs, name: Option<&LabName>) -> Result<LabName> {
-    if let Some(name) = name {
-        if !labs.dir(name).is_lab() {
-            bail!("there is no lab named {name} (see: slipway lab list)");
-        }
-        return Ok(name.clone());
-    }
-    let all = labs.list()?;
-    let running: Vec<_> = all.iter().filter(|lab| lab.running).collect();
-    match (running.as_slice(), all.as_slice()) {
-        ([only], _) => Ok(only.name.clone()),
-        ([], [only]) => Ok(only.name.clone()),
-        (_, []) => bail!("there is no lab; boot one with: slipway lab up"),
-        _ => {
-            let names: Vec<&str> = all.iter().map(|lab| lab.name.as_str()).collect();
-            bail!("there are several labs: name one of {}", names.join(", "))
+fn list(context: &Context) -> Result<()> {
+    let labs = labs()?;
+    for lab in labs.list()? {
+        let directory = labs.dir(&lab.name);
+        let directory = directory.path();
+        if context.json {
+            println!("{}", json!({ "name": lab.name, "running": lab.running, "directory": directory }));
+        } else {
+            let state = if lab.running { "running" } else { "stopped" };
+            println!("{:<16} {state:<8} {}", lab.name.as_str(), directory.display());
         }
     }
+    Ok(())
+}
+
+fn load(lab: &Lab, images: &[PathBuf], context: &Context) -> Result<()> {
+    for name in lab_cluster::load::images(lab, images, &context.progress)? {
+        match context.json {
+            true => println!("{}", json!({ "event": "loaded", "image": name, "lab": lab.name })),
+            false => println!("{name}"),
+        }
+    }
+    Ok(())
+}
+
+/// Replaces this process.
+fn exec(command: &mut Command) -> Result<()> {
+    Err(command.exec()).with_context(|| format!("starting {}", command.get_program().display()))
 }

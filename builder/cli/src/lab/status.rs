@@ -1,87 +1,63 @@
 //! `slipway lab status`: each machine's power, stage and services. Works on stopped labs, too: all but the power is
 //! parsed from the consoles.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
-use lab::{Error, LabDir, LabName, LabStatus, PowerState};
-use lab_boot::log::BootLog;
+use lab::{Error, LabStatus, PowerState};
+use lab_cluster::Lab;
+use lab_cluster::boot_log::{BootLog, services};
+use lab_cluster::record::{UpRecord, kubeconfig_path};
 use serde_json::{Value, json};
 
-use super::record::{UpRecord, kubeconfig_path};
-use super::{LabArg, labs};
 use crate::Context;
 
-const WRITING: &str = "writing the lab's state as JSON";
-
-pub fn run(args: &LabArg, context: &Context) -> Result<()> {
-    let labs = labs()?;
-    let name = args.find(&labs)?;
-    let dir = labs.dir(&name);
-    let status = match labs.open(&name) {
+pub fn run(lab: &Lab, context: &Context) -> Result<()> {
+    let status = match lab.open() {
         Ok(mut client) => Some(client.status()?),
         Err(Error::NotRunning(_)) => None,
         Err(error) => return Err(error.into()),
     };
-    let logs = boot_logs(&dir)?;
-    let record = UpRecord::read(&dir).ok();
+    let logs = lab.boot_logs()?;
+    let record = UpRecord::read(&lab.dir).ok();
     if context.json {
-        println!("{}", report(&name, &dir, status.as_ref(), &logs, record.as_ref())?);
+        println!("{}", report(lab, status.as_ref(), &logs, record.as_ref()));
     } else {
-        print(&name, &dir, status.as_ref(), &logs, record.as_ref());
+        print(lab, status.as_ref(), &logs, record.as_ref());
     }
     Ok(())
 }
 
-/// The boot log of every machine, in the lab's order.
-pub fn boot_logs(dir: &LabDir) -> Result<Vec<(String, BootLog)>> {
-    let spec = dir.read_spec()?;
-    let mut logs = Vec::new();
-    for machine in &spec.machines {
-        let path = dir.console(&machine.name);
-        // A machine that was never started has no console.
-        let bytes = std::fs::read(&path).unwrap_or_default();
-        logs.push((machine.name.clone(), BootLog::parse(&String::from_utf8_lossy(&bytes))));
-    }
-    Ok(logs)
-}
-
 /// The status as JSON.
-pub fn report(
-    name: &LabName,
-    dir: &LabDir,
+fn report(
+    Lab { name, dir, .. }: &Lab,
     status: Option<&LabStatus>,
     logs: &[(String, BootLog)],
     record: Option<&UpRecord>,
-) -> Result<Value> {
+) -> Value {
     let mut machines = Vec::new();
     for (machine, log) in logs {
         let power = status.and_then(|status| status.machines.iter().find(|known| known.name == *machine));
-        machines.push(json!({
-            "name": machine,
-            "power": serde_json::to_value(power).context(WRITING)?,
-            "boot": serde_json::to_value(log).context(WRITING)?,
-            "console": dir.console(machine),
-        }));
+        machines
+            .push(json!({ "name": machine, "power": power, "boot": log, "console": dir.console(machine) }));
     }
-    Ok(json!({
+    json!({
         "name": name,
         "directory": dir.path(),
         "running": status.is_some(),
         "driver": status.map(|status| status.driver.as_str()),
         "supervisor": status.map(|status| status.pid),
-        "forwards": status.map(|status| serde_json::to_value(&status.forwards)).transpose().context(WRITING)?,
+        "forwards": status.map(|status| &status.forwards),
         "partition": status.map(|status| &status.partition),
         "kubeconfig": kubeconfig_path(dir),
         "failure": record.and_then(|record| record.failure.as_deref()),
         "ready": record.map(|record| &record.ready),
         "machines": machines,
-    }))
+    })
 }
 
 fn print(
-    name: &LabName,
-    dir: &LabDir,
+    Lab { name, dir, .. }: &Lab,
     status: Option<&LabStatus>,
     logs: &[(String, BootLog)],
     record: Option<&UpRecord>,
@@ -136,19 +112,4 @@ fn faults(status: &LabStatus) -> Vec<String> {
         lines.push(format!("partition {}", groups.join("/")));
     }
     lines
-}
-
-/// "5 of 7, waiting for kubelet, flannel".
-pub fn services(log: &BootLog) -> String {
-    if log.services.is_empty() {
-        return String::new();
-    }
-    let counts = format!("{} of {}", log.ready_services(), log.services.len());
-    let waiting = log.waiting_for();
-    // A machine that is up does not wait for the rest.
-    if waiting.is_empty() || log.up.is_some() {
-        counts
-    } else {
-        format!("{counts}, waiting for {}", waiting.join(", "))
-    }
 }

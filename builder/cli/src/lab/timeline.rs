@@ -3,25 +3,21 @@
 //! The times are from the console, by the machine's clock, except Ready, which `slipway lab up` has seen in the API.
 
 use anyhow::Result;
-use lab_boot::log::BootLog;
+use lab_cluster::Lab;
+use lab_cluster::boot_log::BootLog;
+use lab_cluster::record::UpRecord;
 use serde_json::json;
 
-use super::record::UpRecord;
-use super::status::boot_logs;
-use super::{LabArg, labs};
 use crate::Context;
 
-pub fn run(args: &LabArg, context: &Context) -> Result<()> {
-    let labs = labs()?;
-    let name = args.find(&labs)?;
-    let dir = labs.dir(&name);
-    let logs = boot_logs(&dir)?;
-    let ready = UpRecord::read(&dir).map(|record| record.ready).unwrap_or_default();
+pub fn run(lab: &Lab, context: &Context) -> Result<()> {
+    let logs = lab.boot_logs()?;
+    let ready = UpRecord::read(&lab.dir).map(|record| record.ready).unwrap_or_default();
     if context.json {
         let machines = logs.iter().map(|(machine, log)| {
             json!({ "machine": machine, "marks": log.marks, "up": log.up, "ready": ready.get(machine) })
         });
-        println!("{}", json!({ "lab": name, "machines": machines.collect::<Vec<_>>() }));
+        println!("{}", json!({ "lab": lab.name, "machines": machines.collect::<Vec<_>>() }));
         return Ok(());
     }
     for (machine, log) in &logs {

@@ -3,8 +3,7 @@
 use std::ops::Deref;
 
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
-
-use crate::lab::MachineName;
+use lab_cluster::MachineName;
 
 pub(super) const MACHINES: &str = "machines";
 

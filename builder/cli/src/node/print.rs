@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Write};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::lab::place::marked;
+use crate::lab::target::marked;
 
 pub(super) fn line(text: impl Display) -> Result<()> {
     all(&format!("{text}\n"))

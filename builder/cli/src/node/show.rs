@@ -13,7 +13,7 @@ use super::table::{Cell, Table};
 use super::target_args::TargetArgs;
 use super::{Failed, is_failure, runtime};
 use crate::Context;
-use crate::lab::place::marked;
+use crate::lab::target::marked;
 
 /// Sends `request` to the selected machines and prints a table. `rows` makes a machine's rows, without its name.
 pub(super) fn table<T: Serialize + DeserializeOwned + Send + 'static>(

@@ -10,12 +10,13 @@ use fleet::kubernetes::Kubernetes;
 use fleet::node::{Machine, Site, Target, locked};
 use fleet::rollout::Fleet;
 use lab::LabName;
+use lab_cluster::MachineName;
+use lab_cluster::place::{NoLab, Place};
+use lab_cluster::running::{self, ClusterLab};
 
 use super::operator;
 use crate::Context;
-use crate::lab::MachineName;
-use crate::lab::place::{NoLab, Place};
-use crate::lab::running::{self, ClusterLab};
+use crate::lab::target::announce;
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Machines")]
@@ -214,7 +215,7 @@ impl TargetArgs {
 
     pub(super) fn place(&self) -> Result<Place> {
         if let (None, Some(cluster)) = (self.lab()?, &self.cluster) {
-            return Place::of_directory(cluster, self.no_lab);
+            return Place::of_directory(cluster, self.no_lab).inspect(announce);
         }
         ensure!(!self.no_lab.no_lab, "--no-lab needs --cluster, and machine names without a lab");
         let labs = running::list(self.cluster.as_deref())?;
@@ -225,6 +226,7 @@ impl TargetArgs {
             }
             None => only(&running.collect::<Vec<_>>())?,
         })
+        .inspect(announce)
     }
 
     /// The lab that `--node` names.

@@ -14,11 +14,12 @@ use images::build::BuildContext;
 use images::bundle::Bundle;
 use images::emit::Medium;
 use images::make::{Order, make};
+use lab_cluster::freshness;
+use lab_cluster::rehearsal::Rehearsal;
 use machine_config::Arch;
 
 use super::runtime;
-use crate::lab::Rehearsal;
-use crate::{Context, build, freshness};
+use crate::{Context, build};
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Building")]
@@ -146,7 +147,7 @@ fn order(roles: Vec<String>, medium: Medium, out: &Path) -> Result<Order> {
         components: Vec::new(),
         media: vec![medium],
         out: out.to_owned(),
-        trusted: build::trusted(&[])?,
+        trusted: keys::trusted(&[])?,
         signer: None,
         signatures: build::signatures()?,
     })

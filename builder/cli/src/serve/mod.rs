@@ -14,11 +14,12 @@ use ::serve::{Drivers, Event, Machine, Machines, Ports, ServeError, Server, Sett
 use anyhow::{Context as _, Result, anyhow};
 use cluster::{Plan, directory};
 use ipnet::IpNet;
+use lab_cluster::artifacts::image_directory;
 use machine_config::Arch;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use trust::enrolment::Code;
 
-use crate::{Context, image_directory};
+use crate::Context;
 use state::{Command, State};
 
 /// Events that wait to be shown.

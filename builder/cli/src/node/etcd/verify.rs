@@ -10,11 +10,11 @@ use fleet::node::{CONNECT_TIMEOUT, Target};
 use fleet::recovery::snapshot;
 use fleet::recovery::{Backup, Recovery, drill};
 use fleet::rollout::Fleet;
+use lab_cluster::throwaway::{Throwaway, ThrowawayArgs};
 use serde_json::json;
 
 use super::super::{operator, print, runtime};
 use crate::Context;
-use crate::lab::{Throwaway, ThrowawayArgs};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {

@@ -1,4 +1,4 @@
-//! `slipway lab pool`: boots and removes the machines of a pool. The lab calls them `POOL-1`, `POOL-2` and so on.
+//! Boots and removes the machines of a pool. The lab calls them `POOL-1`, `POOL-2` and so on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -11,17 +11,15 @@ use cluster::Plan;
 use cluster::description::PlannedMachine;
 use fleet::node::{ApiRequest, CONNECT_TIMEOUT, Site, Target, fan_out};
 use ipnet::IpNet;
-use lab::{DriverSpec, LabDir, LabName, MachineOrder, MachineSpec};
+use lab::{DriverSpec, MachineOrder, MachineSpec};
 use machine_config::families::{Ip as _, slaac_address};
 use node_api::Verb;
 use node_api::reply::Accepted;
 use node_api::request::EndRequest;
-use progress::{Amount, Outcome};
-use serde_json::json;
+use progress::{Amount, Outcome, Progress};
 
-use super::record::UpRecord;
-use super::{MachineName, cables, cloud, find_lab, labs, machine, running, setup, status};
-use crate::Context;
+use crate::record::UpRecord;
+use crate::{Lab, boot_log, cables, cloud, power, running, setup};
 
 /// Each has a port of the switch, also while it is not in use.
 const MACHINES_MAX: usize = 32;
@@ -29,23 +27,8 @@ const MACHINES_MAX: usize = 32;
 const BOOTS_PER_CPU: usize = 2;
 const POLL: Duration = Duration::from_millis(500);
 
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    /// Pool name, with its lab if several run
-    #[arg(value_name = "[LAB/]POOL")]
-    pool: MachineName,
-    /// Number of machines. Those above it shut down, and new ones get blank disks
-    count: usize,
-    /// Start all new machines at once and return, for example if they need approval. Default: boot two per CPU at a time
-    #[arg(long)]
-    no_wait: bool,
-    /// Fail if a new machine is not up this long after its start
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    timeout: u64,
-}
-
 /// The machines that a lab can add. Each pool has one more than its `max`, to try what happens then.
-pub(super) fn spares(plan: &Plan, reserved: &[IpAddr]) -> Result<Vec<PlannedMachine>> {
+pub(crate) fn spares(plan: &Plan, reserved: &[IpAddr]) -> Result<Vec<PlannedMachine>> {
     let mut taken: BTreeSet<IpAddr> = plan.machines.iter().map(|machine| machine.address.first).collect();
     taken.extend(
         plan.network.machine_subnets().filter_map(|subnet| subnet.gateway).chain(reserved.iter().copied()),
@@ -66,26 +49,16 @@ pub(super) fn spares(plan: &Plan, reserved: &[IpAddr]) -> Result<Vec<PlannedMach
     Ok(spares)
 }
 
-pub(super) fn pool_of(spare: &MachineSpec) -> &str {
+pub fn pool_of(spare: &MachineSpec) -> &str {
     spare.name.rsplit_once('-').unwrap_or_default().0
 }
 
-pub fn run(args: &Args, context: &Context) -> Result<()> {
-    let (pool, (names, added, removed)) = (&args.pool.machine, resize(args, context)?);
-    match context.json {
-        true => println!("{}", json!({ "pool": pool, "machines": names })),
-        false => println!("pool {pool}: {added} added, {removed} removed, {} in all", names.len()),
-    }
-    Ok(())
-}
-
 /// Boots one member, and waits until commands find it.
-pub(super) fn add_first(lab: &LabName, pool: &str, timeout: u64, context: &Context) -> Result<()> {
-    let name = MachineName { lab: Some(lab.clone()), machine: pool.to_owned() };
-    resize(&Args { pool: name, count: 1, no_wait: false, timeout }, context)?;
-    let (cluster, started) = (UpRecord::read(&labs()?.dir(lab))?.cluster, Instant::now());
+pub(crate) fn add_first(lab: &Lab, pool: &str, timeout: u64, progress: &Progress) -> Result<()> {
+    resize(lab, pool, 1, Some(Duration::from_secs(timeout)), progress)?;
+    let (cluster, started) = (UpRecord::read(&lab.dir)?.cluster, Instant::now());
     loop {
-        let target = Target::load(&cluster, None, &[], &running::own_site(lab)?)?;
+        let target = Target::load(&cluster, None, &[], &running::own_site(lab))?;
         if target
             .machines
             .iter()
@@ -99,27 +72,32 @@ pub(super) fn add_first(lab: &LabName, pool: &str, timeout: u64, context: &Conte
 }
 
 /// Returns the machines of the pool, and how many were added and removed.
-fn resize(args: &Args, context: &Context) -> Result<(Vec<String>, usize, usize)> {
-    let (labs, pool) = (labs()?, &args.pool.machine);
-    let lab = find_lab(&labs, args.pool.lab.as_ref())?;
-    let (dir, mut client) = (labs.dir(&lab), labs.open(&lab)?);
+/// `wait` limits the boot of each new machine. Without it, all start at once.
+pub fn resize(
+    lab: &Lab,
+    pool: &str,
+    count: usize,
+    wait: Option<Duration>,
+    progress: &Progress,
+) -> Result<(Vec<String>, usize, usize)> {
+    let (Lab { name, dir, .. }, mut client) = (lab, lab.open()?);
     let mut spec = dir.read_spec()?;
     let all: Vec<MachineSpec> = spec.spares.iter().filter(|it| pool_of(it) == pool).cloned().collect();
-    ensure!(!all.is_empty(), "the cluster of lab {lab} had no [[pool]] named {pool} at slipway lab up");
-    let Some((wanted, surplus)) = all.split_at_checked(args.count) else {
-        bail!("lab {lab} has room for {} machines in pool {pool}", all.len());
+    ensure!(!all.is_empty(), "the cluster of lab {name} had no [[pool]] named {pool} at slipway lab up");
+    let Some((wanted, surplus)) = all.split_at_checked(count) else {
+        bail!("lab {name} has room for {} machines in pool {pool}", all.len());
     };
     let leaving: Vec<&MachineSpec> = surplus.iter().filter(|it| spec.machines.contains(it)).collect();
-    let cluster = UpRecord::read(&dir)?.cluster;
+    let cluster = UpRecord::read(dir)?.cluster;
     if matches!(spec.driver, DriverSpec::Uml {}) && !leaving.is_empty() {
-        power_off(&cluster, &running::own_site(&lab)?, &leaving)?;
+        power_off(&cluster, &running::own_site(lab), &leaving)?;
     }
-    machine::stop_all(&mut client, &Vec::from_iter(leaving.iter().map(|it| it.name.as_str())))?;
+    power::stop_all(&mut client, &Vec::from_iter(leaving.iter().map(|it| it.name.as_str())))?;
     spec.machines.retain(|it| !surplus.contains(it));
     dir.write_spec(&spec)?;
     let new: Vec<&MachineSpec> = wanted.iter().filter(|it| !spec.machines.contains(it)).collect();
     let mut start = |machine: &MachineSpec| {
-        cloud::offer_config(&dir, &spec, machine, &cluster, pool)?;
+        cloud::offer_config(dir, &spec, machine, &cluster, pool)?;
         client.replace_disks(&machine.name)?;
         client.forward(SocketAddr::new(machine.address, node_api::PORT))?;
         spec.machines.push(machine.clone());
@@ -127,9 +105,9 @@ fn resize(args: &Args, context: &Context) -> Result<(Vec<String>, usize, usize)>
         client.order(&machine.name, MachineOrder::Start, None)?;
         Ok(())
     };
-    match args.no_wait {
-        true => new.iter().try_for_each(|machine| start(machine))?,
-        false => boot_paced(&dir, &new, start, Duration::from_secs(args.timeout), context)?,
+    match wait {
+        None => new.iter().try_for_each(|machine| start(machine))?,
+        Some(timeout) => boot_paced(lab, &new, start, timeout, progress)?,
     }
     Ok((wanted.iter().map(|machine| machine.name.clone()).collect(), new.len(), leaving.len()))
 }
@@ -149,13 +127,13 @@ fn power_off(cluster: &Path, site: &Site, machines: &[&MachineSpec]) -> Result<(
 
 /// Starts the next machine whenever one is up.
 fn boot_paced(
-    dir: &LabDir,
+    lab: &Lab,
     machines: &[&MachineSpec],
     mut start: impl FnMut(&MachineSpec) -> Result<()>,
     timeout: Duration,
-    context: &Context,
+    progress: &Progress,
 ) -> Result<()> {
-    let task = context.progress.task("boot", "members", Amount::Steps(machines.len() as u64));
+    let task = progress.task("boot", "members", Amount::Steps(machines.len() as u64));
     let at_once = BOOTS_PER_CPU * setup::host_cpus();
     let (mut waiting, mut booting) = (machines.iter(), BTreeMap::new());
     while waiting.len() + booting.len() > 0 {
@@ -166,14 +144,15 @@ fn boot_paced(
         // Before, the console ends with the boot of the last machine with this name.
         thread::sleep(POLL);
         let mut first_late = None;
-        for (name, log) in status::boot_logs(dir)? {
+        for (name, log) in lab.boot_logs()? {
             let Some(started) = booting.get(&name) else { continue };
             if log.up.is_some() {
                 booting.remove(&name);
                 task.advance(1);
                 continue;
             }
-            let state = format!("{name}: {}", log.problem.clone().unwrap_or_else(|| status::services(&log)));
+            let state =
+                format!("{name}: {}", log.problem.clone().unwrap_or_else(|| boot_log::services(&log)));
             ensure!(started.elapsed() < timeout, "not up after {} s: {state}", timeout.as_secs());
             first_late.get_or_insert(state);
         }

@@ -2,13 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use cluster::copy::Described;
 use fleet::node::Site;
 use machine_config::encryption::EncryptionKeys;
 
-use super::{down, driver, running, setup, up};
-use crate::Context;
+use crate::{Context, driver, running, setup, up};
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Lab")]
@@ -38,7 +37,7 @@ impl Throwaway {
     pub fn run<T>(
         self,
         ThrowawayArgs { images, driver, key }: &ThrowawayArgs,
-        context: &Context,
+        context: &dyn Context,
         work: impl FnOnce(&Path, &Site) -> Result<T>,
     ) -> Result<T> {
         let described = Described::parse(&self.description, &context.catalog()?)?;
@@ -48,23 +47,8 @@ impl Throwaway {
             .iter()
             .map(|it| (it.name.to_string(), setup::usual_mib(it) + self.more_mib));
         let (images, key, memory) = (images.clone(), key.clone(), memory.collect());
-        let args = up::Args { images, driver: *driver, key, memory, ..up::Args::default() };
-        with_lab(up::boot(&args, &described, Some(self.keys), context)?, context, work)
+        let args = up::Options { images, driver: *driver, key, memory, ..up::Options::default() };
+        let booted = up::boot(&args, &described, Some(self.keys), context)?;
+        booted.remove_after(context, |lab, cluster| work(cluster, &running::own_site(lab)))
     }
-}
-
-/// Removes the lab after `work`, unless that has failed.
-pub(super) fn with_lab<T>(
-    mut lab: up::Booted,
-    context: &Context,
-    work: impl FnOnce(&Path, &Site) -> Result<T>,
-) -> Result<T> {
-    let outcome = running::own_site(&lab.name).and_then(|site| work(&lab.record.cluster, &site));
-    // The logs of a failed lab are kept.
-    lab.record.failure = outcome.as_ref().err().map(|error| format!("{error:#}"));
-    lab.record.write(&lab.dir)?;
-    drop(lab.guard);
-    lab.labs.down(&lab.name).with_context(|| format!("stopping lab {}", lab.name))?;
-    down::discard(&lab.labs, &lab.name, context)?;
-    outcome
 }

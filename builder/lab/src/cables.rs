@@ -11,7 +11,7 @@ use machine_config::families::{Dual, nth_address};
 use machine_config::link::{Bond, DEFAULT_MTU, Link, NicSelector, nic_owners};
 
 /// The subnets besides the first one.
-pub(super) fn subnets(plan: &Plan) -> Vec<Subnet> {
+pub(crate) fn subnets(plan: &Plan) -> Vec<Subnet> {
     let subnet = |both: Dual<IpNet>, routed| Subnet {
         gateway: both.first.addr(),
         prefix: both.first.prefix_len(),
@@ -31,7 +31,7 @@ pub(super) fn subnets(plan: &Plan) -> Vec<Subnet> {
 }
 
 /// The addresses of the lab's gateway: those of the description's routers, or else the first free ones.
-pub(super) fn gateways(
+pub(crate) fn gateways(
     plan: &Plan,
     subnets: Dual<IpNet>,
     routers: impl Iterator<Item = IpAddr> + Clone,
@@ -50,13 +50,13 @@ pub(super) fn gateways(
 }
 
 /// The MAC address of a cable of the machine at `index`, unless the description has one.
-pub(super) fn default_mac(index: usize, cable: u8) -> Mac {
+pub(crate) fn default_mac(index: usize, cable: u8) -> Mac {
     let [.., high, low] = (index + 1).to_be_bytes();
     Mac([0x52, 0x54, cable, 0x4d, high, low])
 }
 
 /// The cables of the machine at `index` of the description. `model` is None under User-mode Linux.
-pub(super) fn of(
+pub(crate) fn of(
     plan: &Plan,
     index: usize,
     machine: &PlannedMachine,

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use lab::{CRASH_LIMIT, CRASH_WINDOW, LabName, MachineStatus, Off, PowerState};
-use lab_boot::log::BootLog;
 
-use super::status::services;
+use crate::boot_log::{BootLog, services};
 
 /// Boots without success before a machine counts as failed. Under QEMU a panic restarts the guest in place, so that only
 /// the console shows the restarts.

@@ -1,4 +1,4 @@
-//! `slipway lab load`: puts local images on the nodes of a running lab.
+//! Puts local images on the nodes of a running lab.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -8,15 +8,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use fleet::kubernetes::objects::{self, List};
 use fleet::pods::{self, Phase, Pod};
 use indicatif::HumanBytes;
-use lab::{LabDir, LabName};
 use lab_registry::ImageStore;
 use lab_registry::archive::Archive;
 use lab_registry::room::{self, Before};
-use progress::{Amount, Outcome};
+use progress::{Amount, Outcome, Progress};
 use serde_json::json;
 
-use super::{find_lab, kubectl, labs};
-use crate::Context;
+use crate::Lab;
 
 /// In every image that runs pods.
 const PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10.2";
@@ -25,61 +23,42 @@ const PULL_TIMEOUT: &str = "--timeout=5m";
 /// again. So a pod with many of them may never start.
 const PULLS_PER_POD: usize = 5;
 
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    /// Archive of docker save, or OCI image layout (directory or tar file), also compressed with gzip, xz or zstd
-    #[arg(required = true, value_name = "IMAGE")]
-    images: Vec<PathBuf>,
-    /// Lab name. Default: the only running lab
-    #[arg(long)]
-    lab: Option<LabName>,
-}
-
-pub fn run(args: &Args, context: &Context) -> Result<()> {
-    let labs = labs()?;
-    let lab = find_lab(&labs, args.lab.as_ref())?;
-    labs.open(&lab)?;
-    let dir = labs.dir(&lab);
-    let store = ImageStore::of(dir.path());
+/// Returns the names of the images in the archives.
+pub fn images(lab: &Lab, archives: &[PathBuf], progress: &Progress) -> Result<Vec<String>> {
+    lab.open()?;
+    let store = ImageStore::of(lab.dir.path());
     let before = Before::new(&store)?;
     let mut loaded = Vec::new();
-    for path in &args.images {
+    for path in archives {
         let loading = || format!("loading {}", path.display());
-        let task = context.progress.task("load", &path.display().to_string(), Amount::Unknown);
+        let task = progress.task("load", &path.display().to_string(), Amount::Unknown);
         let advance = |bytes| task.advance(bytes);
         let archive = Archive::open(path, &store, &advance).with_context(loading)?;
         let names = archive.import(&store, &advance).with_context(loading)?;
         task.finish(Outcome::Done(String::new()));
         loaded.extend(names);
     }
-    if let Err(error) = check_room(&dir, before.needed(&store)?) {
+    if let Err(error) = check_room(lab, before.needed(&store)?) {
         before.restore(&store)?;
         return Err(error);
     }
     let names: Vec<String> = loaded.iter().flat_map(|name| names_in_pods(name)).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let task = context.progress.task("pull", "on all nodes", Amount::Steps(names.len() as u64));
+    let task = progress.task("pull", "on all nodes", Amount::Steps(names.len() as u64));
     for (number, batch) in names.chunks(PULLS_PER_POD).enumerate() {
-        pull(&dir, number, batch).with_context(|| format!("pulling {} on all nodes", batch.join(", ")))?;
+        pull(lab, number, batch).with_context(|| format!("pulling {} on all nodes", batch.join(", ")))?;
         task.advance(batch.len() as u64);
     }
     task.finish(Outcome::Done(String::new()));
-    for name in loaded {
-        if context.json {
-            println!("{}", json!({ "event": "loaded", "image": name, "lab": lab }));
-        } else {
-            println!("{name}");
-        }
-    }
-    Ok(())
+    Ok(loaded)
 }
 
 /// Fails if images of `needed` bytes do not fit on a node.
-fn check_room(dir: &LabDir, needed: u64) -> Result<()> {
-    let nodes = kubectl(dir, &["get", "nodes", "--output=name"], "").context("listing the nodes")?;
+fn check_room(lab: &Lab, needed: u64) -> Result<()> {
+    let nodes = kubectl(lab, &["get", "nodes", "--output=name"], "").context("listing the nodes")?;
     for node in nodes.lines().filter_map(|line| line.strip_prefix("node/")) {
         let summary =
-            kubectl(dir, &["get", "--raw", &format!("/api/v1/nodes/{node}/proxy/stats/summary")], "");
+            kubectl(lab, &["get", "--raw", &format!("/api/v1/nodes/{node}/proxy/stats/summary")], "");
         // A node that is down does not pull images, either.
         match summary.and_then(|summary| room::free(&summary)) {
             Ok(free) => ensure!(
@@ -104,7 +83,7 @@ fn names_in_pods(name: &str) -> Vec<String> {
 
 /// Has every node pull the images from the lab's registry, so that pods can use them with any pull policy. The images are
 /// volumes of a pod, so no program of theirs runs.
-fn pull(dir: &LabDir, batch: usize, images: &[&str]) -> Result<()> {
+fn pull(lab: &Lab, batch: usize, images: &[&str]) -> Result<()> {
     let name = format!("lab-load-{}-{batch}", std::process::id());
     let volumes = images.iter().enumerate().map(|(number, image)| {
         // `Always` replaces an older image of the same name.
@@ -138,15 +117,15 @@ fn pull(dir: &LabDir, batch: usize, images: &[&str]) -> Result<()> {
         },
     });
     let set = format!("daemonset/{name}");
-    kubectl(dir, &["create", "--filename=-"], &daemon_set.to_string())?;
-    let pulled = kubectl(dir, &["rollout", "status", &set, PULL_TIMEOUT], "").map_err(|error| {
-        let pods = kubectl(dir, &["get", "pods", &format!("--selector=app={name}"), "--output=json"], "");
+    kubectl(lab, &["create", "--filename=-"], &daemon_set.to_string())?;
+    let pulled = kubectl(lab, &["rollout", "status", &set, PULL_TIMEOUT], "").map_err(|error| {
+        let pods = kubectl(lab, &["get", "pods", &format!("--selector=app={name}"), "--output=json"], "");
         match pods.ok().and_then(|pods| waiting_nodes(&pods)) {
             Some(nodes) => error.context(nodes),
             None => error,
         }
     });
-    kubectl(dir, &["delete", &set, "--wait=false"], "")?;
+    kubectl(lab, &["delete", &set, "--wait=false"], "")?;
     pulled.map(drop)
 }
 
@@ -164,8 +143,8 @@ fn waiting_nodes(list: &str) -> Option<String> {
 }
 
 /// Returns the output.
-fn kubectl(dir: &LabDir, args: &[&str], input: &str) -> Result<String> {
-    let mut command = kubectl::command(dir)?;
+fn kubectl(lab: &Lab, args: &[&str], input: &str) -> Result<String> {
+    let mut command = lab.kubectl()?;
     command.args(["--namespace=kube-system"]).args(args);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("starting kubectl")?;

@@ -7,11 +7,9 @@ use cluster::copy::Described;
 use fleet::node::Site;
 use images::profile::ComponentName;
 
-use super::hardware::HardwareArgs;
-use super::throwaway::with_lab;
-use super::{driver, pool, up};
-use crate::Context;
 use crate::freshness::{KUBECTL, UML_KERNEL};
+use crate::hardware::HardwareArgs;
+use crate::{Context, driver, pool, up};
 
 const BOOT_SECONDS: u64 = 1200;
 
@@ -32,22 +30,20 @@ impl Rehearsal<'_> {
     }
 
     /// `work` gets the directory of the lab's cluster, which has secrets of its own, and a member of each pool.
-    pub fn run<T>(self, context: &Context, work: impl FnOnce(&Path, &Site) -> Result<T>) -> Result<T> {
-        let args = up::Args {
+    pub fn run<T>(self, context: &dyn Context, work: impl FnOnce(&Path, &Site) -> Result<T>) -> Result<T> {
+        let args = up::Options {
             lab: Some("rehearsal".parse()?),
             images: Some(self.images),
             hardware: HardwareArgs::from_disks(),
             timeout: Some(BOOT_SECONDS),
             key: self.key.map(Path::to_owned),
-            ..up::Args::default()
+            ..up::Options::default()
         };
-        let lab = up::boot(&args, &self.described, None, context)?;
-        let name = lab.name.clone();
-        with_lab(lab, context, |cluster, _| {
+        up::boot(&args, &self.described, None, context)?.remove_after(context, |lab, cluster| {
             for pool in &self.described.plan.pools {
-                pool::add_first(&name, pool.name.as_str(), BOOT_SECONDS, context)?;
+                pool::add_first(lab, pool.name.as_str(), BOOT_SECONDS, context.progress())?;
             }
-            work(cluster, &super::running::own_site(&name)?)
+            work(cluster, &crate::running::own_site(lab))
         })
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use cluster::private_file::{self, Readers};
-use cluster::{Plan, directory};
+use cluster::{Plan, config_disk, directory};
 use fleet::cloud;
 use fleet::node::Target;
 use lab::metadata::{self, Guest};
@@ -15,7 +15,7 @@ use lab::{HostService, LabDir, LabSpec, MachineSpec, Protocol};
 use machine_config::host::url_host;
 use machine_config::platform::{Platform, STUB};
 
-use super::{config_disk, running, setup};
+use crate::{Lab, running, setup};
 
 /// Of the gateway.
 const PORT: u16 = 8169;
@@ -23,18 +23,18 @@ const USER_DATA: &str = "user-data";
 const POLL: Duration = Duration::from_secs(1);
 
 /// Labs have no guestinfo.
-pub(super) fn platform(plan: &Plan) -> Option<Platform> {
+pub(crate) fn platform(plan: &Plan) -> Option<Platform> {
     plan.system.platform.filter(|platform| *platform != Platform::Vmware)
 }
 
 /// All machines get the mock's address, because an image can name a platform that the description lacks.
-pub(super) fn kernel_arguments(plan: &Plan, gateway: IpAddr, machine: &str) -> String {
+pub(crate) fn kernel_arguments(plan: &Plan, gateway: IpAddr, machine: &str) -> String {
     let platform = platform(plan).map(|platform| platform.argument() + " ").unwrap_or_default();
     format!("{platform}slipway.metadata=http://{}:{PORT}/{machine}", url_host(gateway))
 }
 
 /// Gives a machine the config that is signed for `name`.
-pub(super) fn offer_config(
+pub(crate) fn offer_config(
     dir: &LabDir,
     spec: &LabSpec,
     machine: &MachineSpec,
@@ -57,7 +57,7 @@ pub(super) fn offer_config(
 }
 
 /// Starts the metadata service. Each subnet is a zone.
-pub(super) fn start(dir: LabDir) -> Result<Option<HostService>> {
+pub(crate) fn start(dir: LabDir) -> Result<Option<HostService>> {
     let spec = dir.read_spec()?;
     let Some(cloud) = spec.cloud.clone() else { return Ok(None) };
     let guest = move |name: &str| {
@@ -78,16 +78,16 @@ pub(super) fn start(dir: LabDir) -> Result<Option<HostService>> {
 }
 
 /// Does the operator's `cluster apply` for machines with a stub, while this command waits for them.
-pub(super) fn complete_stubs(dir: &LabDir, spec: &LabSpec, cluster: &Path) -> Result<()> {
+pub(crate) fn complete_stubs(lab: &Lab, spec: &LabSpec, cluster: &Path) -> Result<()> {
     let has_stub = |name: &String| {
-        fs::read_to_string(dir.machine(name).join(USER_DATA)).is_ok_and(|it| it.starts_with(STUB))
+        fs::read_to_string(lab.dir.machine(name).join(USER_DATA)).is_ok_and(|it| it.starts_with(STUB))
     };
     let names: Vec<String> =
         spec.machines.iter().map(|machine| machine.name.clone()).filter(has_stub).collect();
     if names.is_empty() {
         return Ok(());
     }
-    let site = running::own_site(&spec.name)?;
+    let site = running::own_site(lab);
     let (mut target, cluster) = (Target::load(cluster, None, &names, &site)?, cluster.to_owned());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::spawn(move || {

@@ -182,6 +182,21 @@ fn parse(line: &str) -> Option<Line<'_>> {
     Some(Line { seconds, subject, text: text.trim_end() })
 }
 
+/// "5 of 7, waiting for kubelet, flannel".
+pub fn services(log: &BootLog) -> String {
+    if log.services.is_empty() {
+        return String::new();
+    }
+    let counts = format!("{} of {}", log.ready_services(), log.services.len());
+    let waiting = log.waiting_for();
+    // A machine that is up does not wait for the rest.
+    if waiting.is_empty() || log.up.is_some() {
+        counts
+    } else {
+        format!("{counts}, waiting for {}", waiting.join(", "))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

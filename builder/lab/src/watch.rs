@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use fleet::kubernetes::objects::{List, Node};
-use lab::{LabDir, Labs};
-use lab_boot::log::BootLog;
+use lab::LabDir;
 use nix::sys::signal::{SigSet, Signal};
 #[cfg(target_os = "linux")]
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -18,10 +17,10 @@ use progress::{Amount, Outcome, Task};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::failure::{self, MachineReport};
-use super::record::{UpRecord, kubeconfig_path};
-use super::status::services;
-use crate::Context;
+use crate::boot_log::{BootLog, services};
+use crate::failure::{self, MachineReport};
+use crate::record::{UpRecord, kubeconfig_path};
+use crate::{Context, Lab};
 
 /// How often the consoles are read.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -71,16 +70,14 @@ impl Drop for Interrupt {
 }
 
 pub fn until_ready(
-    labs: &Labs,
-    dir: &LabDir,
+    lab: &Lab,
     record: &mut UpRecord,
     deadline: Instant,
     power_on: Instant,
     interrupt: &Interrupt,
-    context: &Context,
+    context: &dyn Context,
 ) -> Result<()> {
-    let spec = dir.read_spec()?;
-    let mut client = labs.open(&spec.name)?;
+    let (dir, spec, mut client) = (&lab.dir, lab.dir.read_spec()?, lab.open()?);
     let mut rows: Vec<Row> =
         spec.machines.iter().map(|machine| Row::new(&machine.name, dir, context)).collect();
     let mut nodes = Nodes::new(record, dir, context);
@@ -135,7 +132,7 @@ struct Row {
 }
 
 impl Row {
-    fn new(name: &str, dir: &LabDir, context: &Context) -> Self {
+    fn new(name: &str, dir: &LabDir, context: &dyn Context) -> Self {
         Self {
             name: name.to_owned(),
             path: dir.console(name),
@@ -143,7 +140,7 @@ impl Row {
             partial: Vec::new(),
             tail: std::collections::VecDeque::new(),
             log: BootLog::default(),
-            task: Some(context.progress.task("boot", name, Amount::Unknown)),
+            task: Some(context.progress().task("boot", name, Amount::Unknown)),
             shown: String::new(),
         }
     }
@@ -212,17 +209,17 @@ struct Nodes {
 }
 
 impl Nodes {
-    fn new(record: &UpRecord, dir: &LabDir, context: &Context) -> Self {
+    fn new(record: &UpRecord, dir: &LabDir, context: &dyn Context) -> Self {
         let kubectl = record.kubectl();
         let mut expected = record.nodes.clone();
         if !expected.is_empty() && !kubectl.exists() {
-            context.progress.note(&format!("not waiting for nodes: {} does not exist", kubectl.display()));
+            context.progress().note(&format!("not waiting for nodes: {} does not exist", kubectl.display()));
             expected.clear();
         }
         let task = if expected.is_empty() {
             None
         } else {
-            Some(context.progress.task("node", &expected.join(" "), Amount::Unknown))
+            Some(context.progress().task("node", &expected.join(" "), Amount::Unknown))
         };
         Self {
             kubectl,

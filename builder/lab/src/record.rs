@@ -1,7 +1,7 @@
 //! `up.json`: what `lab up` records beside the lab's description.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use cluster::private_file::{self, Readers};
@@ -71,9 +71,4 @@ pub fn lab_only_path(dir: &LabDir) -> PathBuf {
 
 fn path(dir: &LabDir) -> PathBuf {
     dir.path().join("up.json")
-}
-
-/// The directory for logs of failed runs.
-pub fn failed_runs(state: &Path) -> PathBuf {
-    state.join("failed")
 }

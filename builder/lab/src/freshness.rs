@@ -10,10 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use image_format::Digest;
 use images::make::Order;
-use images::store::KeyHasher;
 use sha2::{Digest as _, Sha256};
-
-use crate::{Context, build, sources};
 
 /// The components that labs run on the host, with their files.
 pub const UML_KERNEL: (&str, &str) = ("kernel-um", "kernel/linux-um");
@@ -26,21 +23,6 @@ pub enum State {
     Outdated,
     /// Built with special options, or by a version without records.
     Foreign,
-}
-
-/// The digest of this program's sources, those of the checkout, and the keys that images trust.
-///
-/// It also changes with sources that no image has. The store then has all results.
-pub fn inputs(context: &Context) -> Result<Digest> {
-    let mut key = KeyHasher::new("out 1").field("program", sources::digest().as_bytes());
-    if let Some(root) = context.checkout()? {
-        key = key.field("checkout", sources::digest_of_checkout(&root)?.as_bytes());
-    }
-    // Earlier images may contain programs from a cache.
-    if context.cache.no_cache {
-        key = key.field("no-cache", "");
-    }
-    Ok(build::default_keys()?.iter().fold(key, |key, trusted| key.field("key", trusted.text())).finish())
 }
 
 /// The file of a role that changes with each of its others.

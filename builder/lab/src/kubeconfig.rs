@@ -1,19 +1,23 @@
-//! `slipway lab kubeconfig`: the admin's kubeconfig with the lab's forwarded port.
+//! The admin's kubeconfig with the lab's forwarded port.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use cluster::private_file::{self, Readers};
 use machine_config::host::split_port;
 use serde_json::{Value, json};
 
-use super::record::kubeconfig_path;
-use super::{LabArg, labs};
+use crate::record::kubeconfig_path;
+use crate::{Lab, setup};
 
-/// Prints the file's path.
-pub fn run(args: &LabArg) -> Result<()> {
-    let labs = labs()?;
-    println!("{}", kubeconfig_path(&labs.dir(&args.find(&labs)?)).display());
-    Ok(())
+pub(crate) fn write(lab: &Lab, cluster: &Path) -> Result<()> {
+    let status = lab.open()?.status()?;
+    let Some(api) = status.forwards.iter().find(|forward| forward.name == setup::API) else { return Ok(()) };
+    let path = cluster.join("admin.kubeconfig");
+    let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
+    let text = through(&text, api.host)?;
+    private_file::write(&kubeconfig_path(&lab.dir), text.as_bytes(), Readers::Owner)
 }
 
 /// Replaces the server's address by `forward`. The server's certificate must still be valid for the old address.

@@ -15,7 +15,7 @@ use crate::Context;
 const OWNER: &str = "2f1b7a3e-6a0c-4f0e-8a51-0d6f3c9be2a4";
 
 /// Enrols the key in the firmware of all machines with Secure Boot.
-pub fn enrol(spec: &LabSpec, dir: &LabDir, context: &Context) -> Result<()> {
+pub fn enrol(spec: &LabSpec, dir: &LabDir, context: &dyn Context) -> Result<()> {
     let mut enrolled = BTreeMap::new();
     for machine in spec.with_spares() {
         let Boot::Firmware { firmware: Firmware::Uefi { variables, secure_boot: true, .. }, .. } =
@@ -34,7 +34,7 @@ pub fn enrol(spec: &LabSpec, dir: &LabDir, context: &Context) -> Result<()> {
 }
 
 /// Returns the variables in `template` with the key.
-fn variables_with_key(template: &Path, context: &Context) -> Result<Vec<u8>> {
+fn variables_with_key(template: &Path, context: &dyn Context) -> Result<Vec<u8>> {
     let key = SecureBootKey::in_directory(&keys::default_directory()?);
     ensure!(
         key.exists(),

@@ -15,9 +15,9 @@ use machine_config::host::url_host;
 use machine_config::link::Traffic;
 use machine_config::{Arch, Part, RoleName, time_server};
 
-use super::artifacts::Artifacts;
-use super::hardware::{self, HardwareArgs};
-use super::{cables, cloud, pool};
+use crate::artifacts::Artifacts;
+use crate::hardware::{self, HardwareArgs};
+use crate::{cables, cloud, pool};
 
 /// The image with the signed config.
 pub const CONFIG_DISK: &str = "config.img";
@@ -213,7 +213,7 @@ fn network(plan: &Plan, api: Option<SocketAddr>) -> Network {
     }
 }
 
-pub(super) fn host_cpus() -> usize {
+pub(crate) fn host_cpus() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 

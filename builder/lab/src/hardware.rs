@@ -7,8 +7,8 @@ use lab::{Accelerator, Boot, Create, Disk, DiskDevice, DriverSpec, Firmware, Nic
 use machine_config::platform::Platform;
 use machine_config::{Arch, RoleName};
 
-use super::artifacts::Artifacts;
-use super::driver;
+use crate::artifacts::Artifacts;
+use crate::driver;
 
 /// Size of a blank disk, and the free space of a disk with an image. The files are sparse.
 const DISK_BYTES: u64 = 8 << 30;
@@ -193,7 +193,7 @@ impl HardwareArgs {
             disks.iter_mut().zip(0..).for_each(|(disk, index)| disk.boot_index = Some(index));
         }
         if !self.boot.is_some_and(Medium::is_network) {
-            disks.push(Disk::read_only(super::setup::CONFIG_DISK));
+            disks.push(Disk::read_only(crate::setup::CONFIG_DISK));
         }
         for disk in disks.iter_mut().filter(|disk| disk.device == DiskDevice::default()) {
             disk.device = device;

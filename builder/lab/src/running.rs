@@ -9,8 +9,8 @@ use cluster::usage::Usage;
 use fleet::node::site::{LabPorts, Site};
 use lab::{LabDir, LabName, Labs};
 
-use super::record::UpRecord;
-use super::{kubeconfig, labs, setup, up};
+use crate::record::UpRecord;
+use crate::{Lab, kubeconfig, labs, setup};
 
 #[derive(Debug, Clone)]
 pub struct ClusterLab {
@@ -25,12 +25,12 @@ pub struct ClusterLab {
 }
 
 impl ClusterLab {
-    pub(super) fn has_own_directory(&self) -> bool {
+    pub(crate) fn has_own_directory(&self) -> bool {
         self.cluster.starts_with(self.dir.path())
     }
 
     /// Whether the lab runs this directory, or a copy of it.
-    pub(super) fn is_of(&self, directory: &Path) -> bool {
+    pub(crate) fn is_of(&self, directory: &Path) -> bool {
         let own = self.original.as_ref().unwrap_or(&self.cluster).canonicalize();
         own.is_ok_and(|own| directory.canonicalize().is_ok_and(|named| named == own))
     }
@@ -45,7 +45,7 @@ impl ClusterLab {
 const LINK: &str = "lab";
 
 /// Links a cluster to its lab. Only other users need the link, so a directory without the right to write is no error.
-pub(super) fn link(cluster: &Path, lab: &LabDir) {
+pub(crate) fn link(cluster: &Path, lab: &LabDir) {
     let link = cluster.join(LINK);
     // Another file of this name stays.
     if link.is_symlink() {
@@ -117,8 +117,8 @@ pub fn site(cluster: &Path) -> Result<Site> {
     })
 }
 
-pub(super) fn own_site(lab: &LabName) -> Result<Site> {
-    Ok(Site::Lab { name: lab.to_string(), ports: ports(&labs()?, lab) })
+pub(crate) fn own_site(lab: &Lab) -> Site {
+    Site::Lab { name: lab.name.to_string(), ports: ports(&lab.labs, &lab.name) }
 }
 
 /// Lets commands reach more addresses in the running lab of a cluster, if there is one.
@@ -145,7 +145,5 @@ pub fn reachable_kubeconfig(site: Site, text: String) -> Result<String> {
 pub fn update_kubeconfig(cluster: &Path) -> Result<()> {
     let all = list(None)?;
     let Some(lab) = with_cluster(&all, cluster).filter(|lab| lab.ports.is_some()) else { return Ok(()) };
-    let labs = labs()?;
-    let dir = labs.dir(&lab.name);
-    up::write_kubeconfig(&labs, &lab.name, &dir, &UpRecord::read(&dir)?)
+    kubeconfig::write(&Lab::named(&lab.name)?, &lab.cluster)
 }

@@ -5,14 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use cluster::keys;
 use image_format::Digest;
 use images::emit::Signatures;
 use images::make::{Order, make};
 use lab::Labs;
 
-use super::record::UpRecord;
+use crate::Context;
 use crate::freshness::{self, KUBECTL, State, UML_KERNEL};
-use crate::{Context, build};
+use crate::record::UpRecord;
 
 const MAKING: &str = "making images for the lab";
 
@@ -27,13 +28,13 @@ pub struct Refresh<'a> {
 
 impl<'a> Refresh<'a> {
     /// Finds what a lab with these roles needs, and names the images that stay although they may be old.
-    pub fn plan(out: &'a Path, roles: BTreeSet<String>, labs: &Labs, context: &Context) -> Result<Self> {
+    pub fn plan(out: &'a Path, roles: BTreeSet<String>, labs: &Labs, context: &dyn Context) -> Result<Self> {
         let mut is_in_use = false;
         for lab in labs.list()?.iter().filter(|lab| lab.running) {
             let record = UpRecord::find(&labs.dir(&lab.name))?;
             is_in_use |= record.is_some_and(|record| is_same_directory(&record.images, out));
         }
-        let inputs = freshness::inputs(context)?;
+        let inputs = context.inputs()?;
         let mut refresh = Self { out, inputs, roles: Vec::new(), is_in_use };
         for role in roles {
             let why = match freshness::state(out, &freshness::index(&role), &inputs) {
@@ -47,20 +48,18 @@ impl<'a> Refresh<'a> {
                     continue;
                 }
             };
-            if !context.json {
-                context.progress.note(&format!("keeping {}, which {why}", out.join(role).display()));
-            }
+            context.progress().hint(&format!("keeping {}, which {why}", out.join(role).display()));
         }
         Ok(refresh)
     }
 
     /// Fails with the obstacles of this computer, for a lab under QEMU.
-    pub fn check(&self, context: &Context) -> Result<()> {
+    pub fn check(&self, context: &dyn Context) -> Result<()> {
         let Some(order) = self.order(false)? else { return Ok(()) };
         order.prepare(&context.build()?).map(drop).context(MAKING)
     }
 
-    pub fn make(&self, is_uml: bool, context: &Context) -> Result<()> {
+    pub fn make(&self, is_uml: bool, context: &dyn Context) -> Result<()> {
         let Some(order) = self.order(is_uml)? else { return Ok(()) };
         make(&Arc::new(context.build()?), &order, &|_| ()).context(MAKING)?;
         freshness::record(&order, &self.inputs)
@@ -87,7 +86,7 @@ impl<'a> Refresh<'a> {
             components,
             media: Vec::new(),
             out: self.out.to_owned(),
-            trusted: build::default_keys()?,
+            trusted: keys::trusted_by_default()?,
             signer: None,
             signatures: Signatures::None,
         }))

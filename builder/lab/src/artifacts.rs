@@ -47,6 +47,22 @@ impl Artifacts {
     }
 }
 
+/// Where `slipway build` puts images.
+pub const OUT: &str = "out";
+
+/// The directory of images: the named one, or `images` beside this program as in a release, or `out`.
+pub fn image_directory(named: Option<&Path>) -> PathBuf {
+    let program = std::env::current_exe().unwrap_or_default();
+    match named {
+        Some(directory) => directory.to_owned(),
+        None => images_beside(&program).unwrap_or_else(|| PathBuf::from(OUT)),
+    }
+}
+
+fn images_beside(program: &Path) -> Option<PathBuf> {
+    Some(program.parent()?.join("images")).filter(|images| images.is_dir())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -71,5 +87,15 @@ mod tests {
         let images = tempfile::tempdir().unwrap();
         let error = Artifacts::read(images.path(), &"worker".parse().unwrap(), Arch::X86_64).unwrap_err();
         assert!(format!("{error:#}").contains("slipway build worker"));
+    }
+
+    #[test]
+    fn images_of_a_release_are_beside_its_program() {
+        let release = tempfile::tempdir().unwrap();
+        let program = release.path().join("slipway");
+        assert_eq!(images_beside(&program), None);
+        std::fs::create_dir(release.path().join("images")).unwrap();
+        assert_eq!(images_beside(&program), Some(release.path().join("images")));
+        assert_eq!(image_directory(Some(Path::new("mine"))), Path::new("mine"));
     }
 }

@@ -1,19 +1,14 @@
-//! Decides whether a command acts on a lab or on real machines, and says so.
+//! Decides whether a command acts on a lab or on real machines.
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
 use anyhow::{Result, bail, ensure};
 use cluster::copy;
 use cluster::usage::Usage;
 use fleet::node::Site;
-use serde_json::Value;
 
-use super::record::{self, UpRecord};
-use super::running::{self, ClusterLab};
-
-/// The lab that this command acts on.
-static TARGET: OnceLock<String> = OnceLock::new();
+use crate::record::{self, UpRecord};
+use crate::running::{self, ClusterLab};
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct NoLab {
@@ -58,12 +53,10 @@ impl Place {
         if Usage::of(named)? == Usage::Real {
             place.refuse_if_ambiguous()?;
         }
-        announce(lab);
         Ok(place)
     }
 
     pub fn of_lab(lab: &ClusterLab) -> Result<Self> {
-        announce(lab);
         Ok(Self { directory: separate(lab)?, site: lab.site(), original: None })
     }
 
@@ -95,20 +88,4 @@ fn separate(lab: &ClusterLab) -> Result<PathBuf> {
     UpRecord { cluster: cluster.clone(), original: Some(lab.cluster.clone()), ..UpRecord::read(&lab.dir)? }
         .write(&lab.dir)?;
     Ok(cluster)
-}
-
-fn announce(lab: &ClusterLab) {
-    if TARGET.set(lab.name.to_string()).is_ok() {
-        eprintln!("target: lab {}", lab.name);
-    }
-}
-
-/// Adds the field `lab` to a result, or to each result of a list, if the command acts on a lab.
-pub fn marked(mut result: Value) -> Value {
-    match (&mut result, TARGET.get()) {
-        (Value::Object(fields), Some(lab)) => drop(fields.insert("lab".to_owned(), lab.as_str().into())),
-        (Value::Array(list), Some(_)) => list.iter_mut().for_each(|entry| *entry = marked(entry.take())),
-        _ => {}
-    }
-    result
 }

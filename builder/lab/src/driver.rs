@@ -9,8 +9,8 @@ use images::fetch;
 use lab::{Accelerator, DriverSpec, QemuProgram, kvm_works};
 use machine_config::Arch;
 
-use super::hardware::HardwareArgs;
 use crate::Context;
+use crate::hardware::HardwareArgs;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
@@ -34,7 +34,12 @@ pub fn is_surely_uml(kind: Option<Kind>) -> bool {
 }
 
 /// `has_uml` says that the kernel for User-mode Linux is built. Otherwise, a download of QEMU may save its build.
-pub fn choose(kind: Option<Kind>, qemu: Wanted<'_>, has_uml: bool, context: &Context) -> Result<DriverSpec> {
+pub fn choose(
+    kind: Option<Kind>,
+    qemu: Wanted<'_>,
+    has_uml: bool,
+    context: &dyn Context,
+) -> Result<DriverSpec> {
     if is_surely_uml(kind) {
         return Ok(DriverSpec::Uml {});
     }
@@ -62,20 +67,18 @@ fn with_program(program: QemuProgram) -> DriverSpec {
 }
 
 /// The locked QEMU for arm64 machines. It is downloaded if necessary.
-pub fn emulator(context: &Context) -> Result<QemuProgram> {
+pub fn emulator(context: &dyn Context) -> Result<QemuProgram> {
     let tree = fetch::tools(&context.build()?, &Arch::Arm64.qualify(TOOLS))?;
     Ok(QemuProgram { is_arm64: true, ..QemuProgram::in_tree(&tree)? })
 }
 
 /// Like [`find_present`], but downloads the locked program if none is fit.
-pub fn find(qemu: Wanted<'_>, context: &Context) -> Result<QemuProgram> {
+pub fn find(qemu: Wanted<'_>, context: &dyn Context) -> Result<QemuProgram> {
     let why = match find_present(qemu, context) {
         Err(why) if qemu.named.is_none() => why,
         found => return found,
     };
-    if !context.json {
-        context.progress.note(&format!("{why:#}: using the locked QEMU"));
-    }
+    context.progress().hint(&format!("{why:#}: using the locked QEMU"));
     let download = || anyhow::Ok(QemuProgram::in_tree(&fetch::tools(&context.build()?, TOOLS)?)?);
     download().with_context(|| {
         format!("downloading QEMU; or install {INSTALLED}, name one with --qemu, or use --driver uml")
@@ -83,7 +86,7 @@ pub fn find(qemu: Wanted<'_>, context: &Context) -> Result<QemuProgram> {
 }
 
 /// The named program, or the locked one in the store, or the installed one if it is fit.
-fn find_present(qemu: Wanted<'_>, context: &Context) -> Result<QemuProgram> {
+fn find_present(qemu: Wanted<'_>, context: &dyn Context) -> Result<QemuProgram> {
     let fit = |program| qemu.hardware.check(&program).map(|()| program);
     let Some(path) = qemu.named else {
         let installed = || on_path(INSTALLED).with_context(|| format!("{INSTALLED} is not installed"));
@@ -99,7 +102,7 @@ const INSTALLED: &str = "qemu-system-x86_64";
 const TOOLS: &str = "qemu";
 
 /// Unpacks the tool set from the store.
-fn locked(context: &Context) -> Result<QemuProgram> {
+fn locked(context: &dyn Context) -> Result<QemuProgram> {
     Ok(QemuProgram::in_tree(&context.build()?.tools(TOOLS)?)?)
 }
 

@@ -15,7 +15,7 @@ use lab::{Boot, HostService, LabDir, MachineSpec, Protocol};
 use lab_registry::server as registry;
 use serde_json::Value;
 
-use super::record::UpRecord;
+use crate::record::UpRecord;
 
 /// The port of the gateway for HTTP.
 const HTTP: u16 = 8080;
@@ -30,7 +30,7 @@ const SERVICES: [(&str, u16, Protocol); 4] = [
 const POLL: Duration = Duration::from_millis(500);
 
 /// Starts the server if a machine boots from the network. It ends with this process. Returns its services for the gateway.
-pub(super) fn start(dir: &LabDir) -> Result<Vec<HostService>> {
+pub(crate) fn start(dir: &LabDir) -> Result<Vec<HostService>> {
     let spec = dir.read_spec()?;
     let boots =
         |machine: &MachineSpec| matches!(machine.boot, Boot::Firmware { network_boot_index: Some(_), .. });
@@ -51,7 +51,7 @@ pub(super) fn start(dir: &LabDir) -> Result<Vec<HostService>> {
         .arg("--images")
         .arg(&record.images)
         .args(spec.machines.iter().map(|machine| format!("--mac={}={}", machine.name, machine.mac)))
-        .args(spec.spares.first().map(|spare| format!("--pool={}", super::pool::pool_of(spare))))
+        .args(spec.spares.first().map(|spare| format!("--pool={}", crate::pool::pool_of(spare))))
         // Ctrl-C on the terminal must not end it.
         .process_group(0)
         .stdin(Stdio::piped())
