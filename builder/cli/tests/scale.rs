@@ -281,7 +281,7 @@ fn a_monitor_follows_300_machines_over_a_connection_each_and_marks_a_dead_one() 
     let large = Large::start(description());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let monitor = Monitor::start(large.target(), None, Duration::from_secs(5));
+        let monitor = Monitor::start(large.target(), None);
         let wait = async |good: usize| {
             let begun = Instant::now();
             loop {
@@ -316,8 +316,7 @@ fn a_label_reaches_300_machines_over_a_bounded_number_of_connections() {
     let target = large.target();
     let started = Instant::now();
     let request = ApiRequest::new(Verb::Status);
-    let replies = runtime
-        .block_on(async { fan_out::send::<Status>(&target, &request, Duration::from_secs(5)).all().await });
+    let replies = runtime.block_on(async { fan_out::send::<Status>(&target, &request).all().await });
     let status = started.elapsed();
     assert!(replies.len() == WORKERS + 8 && replies.iter().all(|(_, reply)| reply.is_ok()));
 
@@ -378,7 +377,9 @@ async fn with_members(count: u32) -> Large {
 
 async fn answering(target: &Target) -> usize {
     let replies =
-        fan_out::send::<Status>(target, &ApiRequest::new(Verb::Status), Duration::from_secs(60)).all().await;
+        fan_out::send::<Status>(&target.within(Duration::from_secs(60)), &ApiRequest::new(Verb::Status))
+            .all()
+            .await;
     replies.iter().filter(|(_, reply)| reply.is_ok()).count()
 }
 
@@ -416,7 +417,7 @@ async fn members_are_found_while_no_control_plane_answers() {
 async fn a_monitor_follows_members_that_come_and_go() {
     let large = with_members(2).await;
     let later = large.connections.members.lock().unwrap().members.pop().unwrap();
-    let (monitor, begun) = (Monitor::start(large.target(), None, Duration::from_secs(5)), Instant::now());
+    let (monitor, begun) = (Monitor::start(large.target(), None), Instant::now());
     large.connections.members.lock().unwrap().members = vec![later.clone()];
     while !monitor
         .overview()

@@ -12,7 +12,7 @@ use machine_config::{MachineConfig, MachineName};
 use node_api::Verb;
 use serde::de::IgnoredAny;
 
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Target, fan_out};
+use crate::node::{ApiRequest, Connection, Target, fan_out};
 
 /// With a stub's key, a reader of user data could pose as the machine.
 pub const STUB_DAYS: u32 = 2;
@@ -56,18 +56,12 @@ fn envelope(cluster: &Path, name: &MachineName) -> Result<String> {
 /// Sends their configs to the machines that have booted with a stub, and returns their names.
 pub async fn complete_stubs(cluster: &Path, target: &Target) -> Result<Vec<String>> {
     let mut completed = Vec::new();
-    for (machine, reply) in
-        fan_out::send::<IgnoredAny>(target, &ApiRequest::new(Verb::Version), CONNECT_TIMEOUT).all().await
-    {
+    for (machine, reply) in fan_out::send::<IgnoredAny>(target, &ApiRequest::new(Verb::Version)).all().await {
         if reply.is_err_and(|error| error.to_string().ends_with(WAITS_FOR_CONFIG)) {
             let request =
                 ApiRequest::new(Verb::Configure).with_text(envelope(cluster, &machine.name.parse()?)?);
-            let sending = async {
-                Connection::open(target, &machine, CONNECT_TIMEOUT)
-                    .await?
-                    .document::<IgnoredAny>(&request)
-                    .await
-            };
+            let sending =
+                async { Connection::open(target, &machine).await?.document::<IgnoredAny>(&request).await };
             sending.await.with_context(|| format!("giving {} its first config", machine.name))?;
             completed.push(machine.name);
         }

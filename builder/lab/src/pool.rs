@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use cluster::Plan;
 use cluster::description::PlannedMachine;
-use fleet::node::{ApiRequest, CONNECT_TIMEOUT, Site, Target, fan_out};
+use fleet::node::{ApiRequest, Site, Target, fan_out};
 use ipnet::IpNet;
 use lab::{DriverSpec, MachineOrder, MachineSpec};
 use machine_config::families::{Ip as _, slaac_address};
@@ -121,7 +121,7 @@ fn power_off(cluster: &Path, site: &Site, machines: &[&MachineSpec]) -> Result<(
     let request = ApiRequest::new(Verb::Shutdown).with_body(&EndRequest::default())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // The button stops those that do not answer.
-    runtime.block_on(async { fan_out::send::<Accepted>(&target, &request, CONNECT_TIMEOUT).all().await });
+    runtime.block_on(async { fan_out::send::<Accepted>(&target, &request).all().await });
     Ok(())
 }
 

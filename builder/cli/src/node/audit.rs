@@ -131,8 +131,7 @@ fn of_machines(args: &TargetArgs) -> Result<(Inventory, Vec<String>)> {
     let (mut inventory, mut errors) = (Inventory::new(), Vec::new());
     for machines in all.machines.chunks(MACHINES_AT_ONCE) {
         let target = fleet::node::Target { machines: machines.to_vec(), ..all.clone() };
-        let replies =
-            runtime.block_on(async { fan_out::send(&target, &request, args.connect_timeout()).all().await });
+        let replies = runtime.block_on(async { fan_out::send(&target, &request).all().await });
         for (machine, reply) in replies {
             let error =
                 reply.and_then(|sbom| add(&mut inventory, &machine.name, &sbom)).err().filter(is_failure);

@@ -29,7 +29,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let skipped = |log: &AuditLog| args.tail.map_or(0, |tail| log.entries.len().saturating_sub(tail));
     if context.json {
         let shorten = |log: &mut AuditLog| drop(log.entries.drain(..skipped(log)));
-        return show::json(&args.target, &args.target.load()?, &request, shorten);
+        return show::json(&args.target.load()?, &request, shorten);
     }
     show::table(&args.target, context, &request, &HEAD, |log: &AuditLog| {
         log.entries.iter().skip(skipped(log)).map(row).chain(gap(log)).collect()

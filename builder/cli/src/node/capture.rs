@@ -75,7 +75,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let request =
         CaptureRequest { link: args.link.clone(), pod, host, port, protocol, seconds, packets, snap_length };
     let capture = async {
-        let mut connection = Connection::open(&target, &machine, args.target.connect_timeout()).await?;
+        let mut connection = Connection::open(&target, &machine).await?;
         let mut lines = connection.lines(&ApiRequest::new(Verb::Capture).with_body(&request)?).await?;
         let create = |path: &PathBuf| {
             File::options()

@@ -51,8 +51,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     };
     let runtime = runtime()?;
     let session = || {
-        let mut connection =
-            runtime.block_on(Connection::open(&target, &machine, selected.connect_timeout()))?;
+        let mut connection = runtime.block_on(Connection::open(&target, &machine))?;
         let (input, output) = runtime.block_on(connection.converse(Verb::Debug, &request))?;
         let task =
             context.progress.detail("upload", &request.image, Amount::Bytes(request.layers.iter().sum()));

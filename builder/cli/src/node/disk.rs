@@ -52,7 +52,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let machine = target.machines.first().context("no machine is selected")?;
     let name = &machine.name;
     let runtime = runtime()?;
-    let open = async || Connection::open(&target, machine, selected.connect_timeout()).await;
+    let open = async || Connection::open(&target, machine).await;
     let ask = async |request: &ApiRequest| open().await?.document::<Disks>(request).await;
     let found = runtime.block_on(ask(&ApiRequest::new(Verb::Disks)));
     let found = found.with_context(|| format!("listing the disks of {name}"))?;

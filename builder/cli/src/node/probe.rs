@@ -55,7 +55,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         failed.set(failed.get() + reply.results.iter().filter(|it| it.fault.is_some()).count())
     };
     match context.json {
-        true => show::json(&args.target, &args.target.load()?, &request, |reply| count(reply))?,
+        true => show::json(&args.target.load()?, &request, |reply| count(reply))?,
         false => show::table(&args.target, context, &request, &["RESULT"], |reply: &Probes| {
             count(reply);
             let severity = |is_bad| if is_bad { Severity::Bad } else { Severity::Good };

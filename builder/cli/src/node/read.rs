@@ -23,9 +23,9 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let request = ApiRequest::new(Verb::Read).with_body(&ReadRequest { path: args.path.clone() })?;
     let target = args.target.load()?;
     if context.json {
-        return show::json::<Contents>(&args.target, &target, &request, |_| ());
+        return show::json::<Contents>(&target, &request, |_| ());
     }
-    show::batches::<Contents>(&args.target, &target, &request, |replies| {
+    show::batches::<Contents>(&target, &request, |replies| {
         for (machine, reply) in replies {
             let bytes = match reply {
                 Ok(Contents::File(bytes)) => STANDARD.decode(bytes).context("reading the reply")?,

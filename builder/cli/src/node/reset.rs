@@ -47,7 +47,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     confirm(&loss(name, args.keep_data), args.yes)?;
     let request = ResetRequest { keep_data: args.keep_data, power_off: args.power_off };
     runtime()?.block_on(async {
-        let mut connection = Connection::open(&target, machine, selected.connect_timeout()).await?;
+        let mut connection = Connection::open(&target, machine).await?;
         let request = ApiRequest::new(Verb::ResetMachine).with_body(&request)?;
         connection.document::<Accepted>(&request).await.with_context(|| format!("resetting {name}"))
     })?;
@@ -105,6 +105,7 @@ mod tests {
         let mut cluster = Target {
             contact: None,
             pools: None,
+            connect_timeout: fleet::node::CONNECT_TIMEOUT,
             cluster: "demo".to_owned(),
             machines: vec![machine("e1", "etcd"), machine("cp1", "control-plane"), machine("w1", "worker")],
             tls: Arc::new(tls),

@@ -37,7 +37,7 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
         });
     }
     let target = args.target.load()?;
-    show::batches::<Config>(&args.target, &target, &request, |replies| {
+    show::batches::<Config>(&target, &request, |replies| {
         for (machine, reply) in replies {
             match reply {
                 Ok(config) => {

@@ -23,26 +23,26 @@ pub(super) fn table<T: Serialize + DeserializeOwned + Send + 'static>(
     head: &[&str],
     rows: impl Fn(&T) -> Vec<Vec<Cell>>,
 ) -> Result<()> {
-    table_of(&args.load()?, args, context, request, head, rows)
+    table_of(&args.load()?, context, request, head, rows)
 }
 
-/// The same for a part of the machines that `args` selects.
+/// The same for the machines of `target`.
 pub(super) fn table_of<T: Serialize + DeserializeOwned + Send + 'static>(
     target: &Target,
-    args: &TargetArgs,
+
     context: &Context,
     request: &ApiRequest,
     head: &[&str],
     rows: impl Fn(&T) -> Vec<Vec<Cell>>,
 ) -> Result<()> {
     if context.json {
-        return json::<T>(args, target, request, |_| ());
+        return json::<T>(target, request, |_| ());
     }
     let head: Vec<&str> = std::iter::once("MACHINE").chain(head.iter().copied()).collect();
     let names = target.machines.iter().map(|machine| machine.name.as_str());
     let mut table = Table::new(&head, names);
     let style = Style::for_stdout();
-    batches::<T>(args, target, request, |replies| {
+    batches::<T>(target, request, |replies| {
         for (machine, reply) in replies {
             match reply {
                 Ok(reply) => {
@@ -62,13 +62,12 @@ pub(super) fn table_of<T: Serialize + DeserializeOwned + Send + 'static>(
 
 /// Sends `request` to all machines and calls `handle` with each batch of replies.
 pub(super) fn batches<T: DeserializeOwned + Send + 'static>(
-    args: &TargetArgs,
     target: &Target,
     request: &ApiRequest,
     mut handle: impl FnMut(&[Reply<T>]) -> Result<()>,
 ) -> Result<()> {
     runtime()?.block_on(async {
-        let mut replies = fan_out::send::<T>(target, request, args.connect_timeout());
+        let mut replies = fan_out::send::<T>(target, request);
         let mut failed = 0;
         loop {
             let batch = replies.batch().await;
@@ -83,13 +82,11 @@ pub(super) fn batches<T: DeserializeOwned + Send + 'static>(
 
 /// Prints all replies. `complete` may change them.
 pub(super) fn json<T: Serialize + DeserializeOwned + Send + 'static>(
-    args: &TargetArgs,
     target: &Target,
     request: &ApiRequest,
     complete: impl Fn(&mut T),
 ) -> Result<()> {
-    let mut replies = runtime()?
-        .block_on(async { fan_out::send::<T>(target, request, args.connect_timeout()).all().await });
+    let mut replies = runtime()?.block_on(async { fan_out::send::<T>(target, request).all().await });
     replies.iter_mut().filter_map(|(_, reply)| reply.as_mut().ok()).for_each(complete);
     json_of(&replies, target)
 }

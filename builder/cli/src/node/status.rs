@@ -31,14 +31,14 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     target.pools.iter().for_each(|pools| pool::warn(pools, &directory));
     let own_serial = |status: &Status| read_serial(&directory, &target.signed_for(&status.machine)?);
     if context.json {
-        return show::json(&args.target, &target, &request, |status: &mut Status| {
+        return show::json(&target, &request, |status: &mut Status| {
             add_conditions(status);
             if own_serial(status).is_some_and(|own| Some(own) < status.config_serial) {
                 status.alarms.push(Alarm { service: "config".to_owned(), text: BEHIND.to_owned() });
             }
         });
     }
-    show::table_of::<Status>(&target, &args.target, context, &request, &HEAD, |status| {
+    show::table_of::<Status>(&target, context, &request, &HEAD, |status| {
         let mut status = status.clone();
         add_conditions(&mut status);
         vec![row(&status, own_serial(&status))]

@@ -71,7 +71,7 @@ pub(super) fn print<T: Serialize + DeserializeOwned + Send + 'static>(
         Ok(())
     };
     runtime()?.block_on(async {
-        let mut merged = start::<T>(&target, request, args, until, format.time);
+        let mut merged = start::<T>(&target, request, until, format.time);
         while let Some((machine, item)) = merged.next().await {
             match item {
                 Ok(document) => print(machine, &document)?,
@@ -174,7 +174,7 @@ impl Until {
 fn start<T: DeserializeOwned + Send + 'static>(
     target: &Target,
     request: &ApiRequest,
-    args: &TargetArgs,
+
     until: Until,
     time: fn(&T) -> &str,
 ) -> Merged<T> {
@@ -182,10 +182,9 @@ fn start<T: DeserializeOwned + Send + 'static>(
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let name = machine.name.clone();
         let (target, machine, request) = (target.clone(), machine.clone(), request.clone());
-        let limit = args.connect_timeout();
         tokio::spawn(async move {
             let reading = async {
-                let mut connection = Connection::open(&target, &machine, limit).await?;
+                let mut connection = Connection::open(&target, &machine).await?;
                 read(&mut connection, &request, &sender).await
             };
             if let Err(error) = reading.await {

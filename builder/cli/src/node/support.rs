@@ -35,7 +35,6 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         directory: &directory,
         target: &target,
         api: args.target.find_kubernetes().and_then(|api| api.context("there is no kubeconfig")),
-        connect_timeout: args.target.connect_timeout(),
         progress: &context.progress,
     };
     let missing = runtime()?.block_on(support.write(file.as_file())).with_context(writing)?;

@@ -154,7 +154,7 @@ impl TargetArgs {
 
     fn load_machines(&self, machines: &[String]) -> Result<Target> {
         let (cluster, site) = self.find_cluster()?;
-        Target::load(&cluster, self.identity.as_deref(), machines, &site)
+        Target::load_within(&cluster, self.identity.as_deref(), machines, &site, self.connect_timeout())
     }
 
     /// A client of the Kubernetes API, with the administrator's kubeconfig.

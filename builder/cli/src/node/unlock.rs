@@ -34,7 +34,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let selected = args.target.target()?;
     let (target, key, runtime) =
         (selected.load()?, locked::recovery_key(&selected.directory()?)?, runtime()?);
-    let open = async |machine| Connection::open(&target, machine, selected.connect_timeout()).await;
+    let open = async |machine| Connection::open(&target, machine).await;
     let ask = async |machine| {
         let Err(error) = open(machine).await else { return Ok(None) };
         let challenge = error.downcast_ref().and_then(|Waiting(greeting)| greeting.challenge.clone());

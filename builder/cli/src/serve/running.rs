@@ -53,7 +53,9 @@ pub(super) async fn watch(cluster: PathBuf, events: Sender<Event>) {
 }
 
 async fn is_up(target: &Target, machine: &Machine) -> bool {
-    let Ok(mut connection) = Connection::open(target, machine, CONNECT_TIMEOUT).await else { return false };
+    let Ok(mut connection) = Connection::open(&target.within(CONNECT_TIMEOUT), machine).await else {
+        return false;
+    };
     let status = connection.document::<Status>(&ApiRequest::new(Verb::Status)).await;
     status.is_ok_and(|status| status.stage == reply::Stage::Up)
 }

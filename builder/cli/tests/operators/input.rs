@@ -85,3 +85,13 @@ fn a_dry_run_never_reboots_named_machines() {
         has(&office.exits(1, &format!("slipway reboot {options}")), "are for the whole cluster");
     }
 }
+
+#[test]
+fn health_gives_up_on_a_silent_machine_after_the_timeout() {
+    // The node API has a fixed port, so each process takes a loopback address of its own.
+    let address = std::net::Ipv4Addr::from(127 << 24 | std::process::id());
+    let (office, _silent) = (Office::new(), std::net::TcpListener::bind((address, node_api::PORT)).unwrap());
+    office.redirect(address);
+    let printed = office.exits(1, "slipway health --cluster prod --timeout 0.2");
+    assert_eq!(printed.matches("no answer within 0.2 s").count(), 3, "{printed}");
+}

@@ -24,6 +24,15 @@ impl Office {
         fs::write(self.path(name), text).unwrap();
     }
 
+    /// Makes commands look for the machine of `prod` at this address, and for no Kubernetes API.
+    pub fn redirect(&self, address: std::net::Ipv4Addr) {
+        let name = "prod/node-api/machines.toml";
+        let mut inventory: toml::Table = fs::read_to_string(self.path(name)).unwrap().parse().unwrap();
+        inventory["machine"][0]["address"] = address.to_string().into();
+        self.write(name, &inventory.to_string());
+        fs::remove_file(self.path("prod/admin.kubeconfig")).unwrap();
+    }
+
     /// Runs a shell script, and returns all that it has printed.
     #[track_caller]
     pub fn exits(&self, status: i32, script: &str) -> String {

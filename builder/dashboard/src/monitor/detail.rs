@@ -58,7 +58,7 @@ impl Monitor {
         let known =
             self.state.lock().machines.iter().find(|it| it.name == machine).map(|it| it.target.clone());
         let machine = &known.map_or_else(|| self.target.find(machine).cloned(), Ok)?;
-        let mut connection = Connection::open(&self.target, machine, self.connect_timeout).await?;
+        let mut connection = Connection::open(&self.target, machine).await?;
         let Services { services } = connection.document(&ApiRequest::new(Verb::Services)).await?;
         let status: Status = connection.document(&ApiRequest::new(Verb::Status)).await?;
         let since = Some(status.next_event.saturating_sub(LINES));

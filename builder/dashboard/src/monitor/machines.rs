@@ -27,7 +27,7 @@ const SYSTEM_EVERY: u64 = 10;
 const CERTIFICATES_EVERY: u64 = 60;
 
 /// Follows the machines of `target`, and the members of pools as they come and go.
-pub async fn watch(target: Target, connect_timeout: Duration, state: Shared) {
+pub async fn watch(target: Target, state: Shared) {
     let (mut wanted, target) = (target.machines.clone(), Arc::new(target));
     // Dropping a set ends its task.
     let mut tasks: BTreeMap<String, (Machine, JoinSet<()>)> = BTreeMap::new();
@@ -44,12 +44,7 @@ pub async fn watch(target: Target, connect_timeout: Duration, state: Shared) {
         }
         for machine in wanted.iter().filter(|machine| machine.address.is_ok()) {
             let start = || {
-                let watch = Watch {
-                    target: target.clone(),
-                    machine: machine.clone(),
-                    connect_timeout,
-                    state: state.clone(),
-                };
+                let watch = Watch { target: target.clone(), machine: machine.clone(), state: state.clone() };
                 (machine.clone(), JoinSet::from_iter([watch.run()]))
             };
             let task = before.remove(&machine.name).filter(|(old, _)| old == machine).unwrap_or_else(start);
@@ -70,7 +65,6 @@ pub async fn watch(target: Target, connect_timeout: Duration, state: Shared) {
 struct Watch {
     target: Arc<Target>,
     machine: Machine,
-    connect_timeout: Duration,
     state: Shared,
 }
 
@@ -85,7 +79,7 @@ impl Watch {
     }
 
     async fn follow(&self) -> Result<()> {
-        let mut connection = Connection::open(&self.target, &self.machine, self.connect_timeout).await?;
+        let mut connection = Connection::open(&self.target, &self.machine).await?;
         for turn in 0_u64.. {
             let status: Status = ask(&mut connection, Verb::Status).await??;
             self.update(|machine| {

@@ -14,7 +14,7 @@ mod requests;
 mod state;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use fleet::kubernetes::Kubernetes;
 use fleet::node::Target;
@@ -29,7 +29,6 @@ use state::State;
 #[derive(Debug)]
 pub struct Monitor {
     target: Target,
-    connect_timeout: Duration,
     state: Shared,
     /// End with the monitor.
     _tasks: JoinSet<()>,
@@ -46,10 +45,10 @@ impl Shared {
 
 impl Monitor {
     /// Starts tasks in the current runtime. Without `api`, the overview has only machines.
-    pub fn start(target: Target, api: Option<Kubernetes>, connect_timeout: Duration) -> Self {
+    pub fn start(target: Target, api: Option<Kubernetes>) -> Self {
         let state = Shared(Arc::new(Mutex::new(State::new(&target, api.is_some(), Instant::now()))));
         let mut tasks = JoinSet::new();
-        tasks.spawn(machines::watch(target.clone(), connect_timeout, state.clone()));
+        tasks.spawn(machines::watch(target.clone(), state.clone()));
         if let Some(api) = api {
             kubernetes::watch(&api, &state, &mut tasks);
         }
@@ -60,7 +59,7 @@ impl Monitor {
                 sampled.lock().sample(Instant::now());
             }
         });
-        Self { target, connect_timeout, state, _tasks: tasks }
+        Self { target, state, _tasks: tasks }
     }
 
     pub fn overview(&self) -> Overview {

@@ -13,7 +13,7 @@ use super::Cluster;
 use crate::kubernetes::Kubernetes;
 use crate::kubernetes::objects::Lease;
 use crate::node::running_keys::numbers;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, fan_out};
+use crate::node::{ApiRequest, fan_out};
 use crate::rollout::lock;
 
 /// The annotation of the lock with the newest serial and its operator.
@@ -88,7 +88,7 @@ impl Cluster<'_> {
     /// The running configs that were not made in this directory. Machines that do not answer are left out.
     async fn unknown_configs(&self) -> Result<Vec<Config>> {
         let request = ApiRequest::new(Verb::Config);
-        let replies = fan_out::send::<Config>(&self.target()?, &request, CONNECT_TIMEOUT).all().await;
+        let replies = fan_out::send::<Config>(&self.target()?, &request).all().await;
         let running = replies.into_iter().filter_map(|(_, reply)| reply.ok());
         Ok(running.filter(|running| self.is_unknown(running)).collect())
     }

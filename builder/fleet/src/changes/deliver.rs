@@ -20,7 +20,7 @@ use super::pools::by_machine;
 use crate::kubernetes::Kubernetes;
 use crate::node::locked;
 use crate::node::site::OutsideLab;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
+use crate::node::{ApiRequest, Connection, Machine, Target, fan_out};
 use crate::rollout::configure::{RolledBack, configure, has_already};
 use crate::rollout::fleet::ask;
 use crate::rollout::plan::{Postponed, needed};
@@ -235,7 +235,7 @@ impl Cluster<'_> {
     /// The machines that answer.
     pub(super) async fn answering(&self) -> Result<Vec<MachineName>> {
         let request = ApiRequest::new(Verb::Version);
-        let replies = fan_out::send::<Version>(&self.target()?, &request, CONNECT_TIMEOUT).all().await;
+        let replies = fan_out::send::<Version>(&self.target()?, &request).all().await;
         let answering = replies.iter().filter(|(_, reply)| reply.is_ok());
         answering.map(|(machine, _)| machine.name.parse().context("reading a machine's name")).collect()
     }
@@ -248,7 +248,7 @@ impl Cluster<'_> {
     ) -> Result<T> {
         let target = self.target()?;
         let machine = target.find(machine.as_str())?;
-        Connection::open(&target, machine, CONNECT_TIMEOUT).await?.document(request).await
+        Connection::open(&target, machine).await?.document(request).await
     }
 }
 

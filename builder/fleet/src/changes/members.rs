@@ -8,7 +8,7 @@ use node_api::reply::{Etcd, EtcdMember};
 use node_api::request::EtcdRemoveRequest;
 
 use super::Cluster;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
+use crate::node::{ApiRequest, Connection, Machine, Target, fan_out};
 
 impl Cluster<'_> {
     /// Removes the members of `removed` machines. A machine without a member is no error.
@@ -34,7 +34,7 @@ impl Cluster<'_> {
             let request =
                 EtcdRemoveRequest { name: name.to_string(), address: config.address_for(Traffic::Etcd) };
             let request = ApiRequest::new(Verb::EtcdRemove).with_body(&request)?;
-            let mut connection = Connection::open(&target, machine, CONNECT_TIMEOUT).await?;
+            let mut connection = Connection::open(&target, machine).await?;
             let reply = connection.document::<Etcd>(&request).await;
             reply.with_context(|| format!("removing {name} from etcd"))?;
         }
@@ -46,7 +46,7 @@ impl Cluster<'_> {
 async fn voters(target: &Target, members: &[&MachineConfig]) -> Vec<(Machine, EtcdMember)> {
     let mut target = target.clone();
     target.machines.retain(|machine| members.iter().any(|it| it.header.machine.as_str() == machine.name));
-    let replies = fan_out::send::<Etcd>(&target, &ApiRequest::new(Verb::Etcd), CONNECT_TIMEOUT).all().await;
+    let replies = fan_out::send::<Etcd>(&target, &ApiRequest::new(Verb::Etcd)).all().await;
     let members = replies.into_iter().filter_map(|(machine, reply)| Some((machine, reply.ok()?.member?)));
     members.filter(|(_, member)| member.has_leader && !member.is_learner).collect()
 }

@@ -86,7 +86,8 @@ pub struct Connection {
 
 impl Connection {
     /// Connects to `machine` and checks its certificate.
-    pub async fn open(target: &Target, machine: &Machine, limit: Duration) -> Result<Self> {
+    pub async fn open(target: &Target, machine: &Machine) -> Result<Self> {
+        let limit = target.connect_timeout;
         let connecting = async {
             let stream = TcpStream::connect(machine.address.clone()?).await.context("connecting")?;
             stream.set_nodelay(true).context("connecting")?;

@@ -14,7 +14,7 @@ use machine_config::{Part, PlainConfig, RoleName};
 use node_api::Verb;
 use node_api::reply::{Config, Version};
 
-use super::{ApiRequest, CONNECT_TIMEOUT, Pools, Site, Target, fan_out};
+use super::{ApiRequest, Pools, Site, Target, fan_out};
 
 const WORKER: &str = "worker";
 
@@ -59,7 +59,7 @@ impl Discovery<'_> {
     async fn best_config(&self, inventory: &Inventory) -> Result<PlainConfig> {
         let mut servers = (self.client)(inventory)?;
         servers.machines.retain(|machine| machine.role != WORKER);
-        let mut replies = fan_out::send::<Config>(&servers, &ApiRequest::new(Verb::Config), CONNECT_TIMEOUT);
+        let mut replies = fan_out::send::<Config>(&servers, &ApiRequest::new(Verb::Config));
         let rank =
             |config: &Result<PlainConfig>| config.as_ref().ok().map(|it| (is_complete(it), it.header.serial));
         let mut best = Err(anyhow!("it has no server"));
@@ -88,7 +88,7 @@ impl Discovery<'_> {
             target.machines.extend(pools.members().filter_map(|it| pools.running(it)));
             target.pools = Some(pools.into());
         }
-        let replies = fan_out::send::<Version>(&target, &ApiRequest::new(Verb::Version), CONNECT_TIMEOUT);
+        let replies = fan_out::send::<Version>(&target, &ApiRequest::new(Verb::Version));
         for (machine, reply) in replies.all().await {
             let (Ok(version), Some(name)) = (reply, target.signed_for(&machine.name)) else { continue };
             let of_machine = found.machines.iter_mut().find(|it| it.name == name).map(|it| &mut it.role);

@@ -31,11 +31,7 @@ pub struct Replies<T> {
 }
 
 /// Sends `request` to all machines of `target`.
-pub fn send<T: DeserializeOwned + Send + 'static>(
-    target: &Target,
-    request: &ApiRequest,
-    connect_timeout: Duration,
-) -> Replies<T> {
+pub fn send<T: DeserializeOwned + Send + 'static>(target: &Target, request: &ApiRequest) -> Replies<T> {
     let mut pending = JoinSet::new();
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let send = |machine: &Machine| {
@@ -43,7 +39,7 @@ pub fn send<T: DeserializeOwned + Send + 'static>(
         let room = Arc::clone(&room);
         let task = pending.spawn(async move {
             let _permit = room.acquire().await.context("waiting for other connections")?;
-            let mut connection = Connection::open(&target, &machine, connect_timeout).await?;
+            let mut connection = Connection::open(&target, &machine).await?;
             connection.document::<T>(&request).await
         });
         task.id()
@@ -126,7 +122,7 @@ mod tests {
         let started = Instant::now();
         let request = ApiRequest::new(node_api::Verb::Status);
         let limit = Duration::from_millis(200);
-        let replies = send::<serde_json::Value>(&target(&[address; 3]), &request, limit).all().await;
+        let replies = send::<serde_json::Value>(&target(&[address; 3]).within(limit), &request).all().await;
         assert!(started.elapsed() < limit * 2, "{:?}", started.elapsed());
         assert_eq!(names(&replies), ["m0", "m1", "m2"]);
         assert!(
@@ -147,7 +143,7 @@ mod tests {
             .iter_mut()
             .step_by(2)
             .for_each(|it| it.address = Err(OutsideLab::Machine { lab: "test".to_owned() }));
-        let mut replies = send::<serde_json::Value>(&target, &request, limit);
+        let mut replies = send::<serde_json::Value>(&target.within(limit), &request);
         assert_eq!(names(&replies.batch().await), ["m0", "m2"]);
         assert!(started.elapsed() < limit, "{:?}", started.elapsed());
         assert_eq!(names(&replies.batch().await), ["m1", "m3"]);

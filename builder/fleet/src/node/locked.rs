@@ -10,7 +10,8 @@ use tokio::time::timeout;
 use trust::disk_secret::{BadBox, Challenge, DiskSecret, Greeting, LINE_MAX, Wrapped};
 use trust::enrolment::KeyPair;
 
-use super::{CONNECT_TIMEOUT, Machine, Target};
+use super::{Machine, Target};
+use crate::node::CONNECT_TIMEOUT;
 
 const OPENING: &str = "opening its request with this cluster's recovery key";
 

@@ -11,7 +11,7 @@ use machine_config::{MachineName, RoleName, pool};
 use node_api::Verb;
 use node_api::reply::{Member, MemberState, Members};
 
-use super::{ApiRequest, CONNECT_TIMEOUT, Machine, Site, Target, fan_out};
+use super::{ApiRequest, Machine, Site, Target, fan_out};
 
 /// The last list, for the time when no control plane has one.
 const CACHE: &str = "members.json";
@@ -74,8 +74,7 @@ impl Pools {
 
     /// The newest list of the control planes that answer first.
     pub async fn ask(&self) -> Result<Members> {
-        let mut replies =
-            fan_out::send::<Members>(&self.planes, &ApiRequest::new(Verb::Members), CONNECT_TIMEOUT);
+        let mut replies = fan_out::send::<Members>(&self.planes, &ApiRequest::new(Verb::Members));
         let mut newest: Result<Members> = Err(anyhow!("the cluster has no control plane"));
         while newest.is_err() {
             let batch = replies.batch().await.into_iter();

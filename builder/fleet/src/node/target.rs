@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use cluster::directory::MACHINES;
@@ -19,10 +20,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use trust::pki::CertInfo;
 
-use super::Pools;
 use super::discovery::Discovery;
 use super::site::{OutsideLab, Site};
 use super::verifier::Verifier;
+use super::{CONNECT_TIMEOUT, Pools};
 
 const WARN_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
 
@@ -44,6 +45,7 @@ pub struct Target {
     /// None in a lab.
     pub contact: Option<Arc<Contact>>,
     pub pools: Option<Arc<Pools>>,
+    pub connect_timeout: Duration,
 }
 
 impl Target {
@@ -56,11 +58,35 @@ impl Target {
             .unwrap()
             .with_root_certificates(rustls::RootCertStore::empty())
             .with_no_client_auth();
-        Self { cluster: "simulated".to_owned(), machines, tls: Arc::new(tls), contact: None, pools: None }
+        Self {
+            cluster: "simulated".to_owned(),
+            machines,
+            tls: Arc::new(tls),
+            contact: None,
+            pools: None,
+            connect_timeout: CONNECT_TIMEOUT,
+        }
     }
 
     /// Reads the client files of the cluster in `cluster`, which runs at `site`. An empty `names` selects all machines.
     pub fn load(cluster: &Path, identity: Option<&str>, names: &[String], site: &Site) -> Result<Self> {
+        Self::load_within(cluster, identity, names, site, CONNECT_TIMEOUT)
+    }
+
+    /// The same machines with another time limit for connecting.
+    #[must_use]
+    pub fn within(&self, connect_timeout: Duration) -> Self {
+        Self { connect_timeout, ..self.clone() }
+    }
+
+    /// Like [`Self::load`], with a time limit for all connections.
+    pub fn load_within(
+        cluster: &Path,
+        identity: Option<&str>,
+        names: &[String],
+        site: &Site,
+        connect_timeout: Duration,
+    ) -> Result<Self> {
         let directory = cluster.join(DIRECTORY);
         if git::is_stale(cluster) {
             let hint = format!("run slipway cluster unpack {}", cluster.display());
@@ -86,6 +112,7 @@ impl Target {
                 tls,
                 contact: (*site == Site::Real).then(|| Arc::new(Contact::new(cluster))),
                 pools: None,
+                connect_timeout,
             })
         };
         let mut target = client(&inventory)?;

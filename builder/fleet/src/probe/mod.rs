@@ -15,7 +15,7 @@ use progress::{Amount, Outcome, Progress};
 use serde::Serialize;
 
 use self::plan::Planned;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
+use crate::node::{ApiRequest, Connection, Machine, Target, fan_out};
 use crate::rollout::fleet::ask;
 
 /// Machines that probe at the same time. All of them ping the servers.
@@ -38,8 +38,7 @@ pub struct Observation {
 }
 
 pub async fn all(target: &Target, progress: &Progress) -> Result<Report> {
-    let replies =
-        fan_out::send::<Network>(target, &ApiRequest::new(Verb::Network), CONNECT_TIMEOUT).all().await;
+    let replies = fan_out::send::<Network>(target, &ApiRequest::new(Verb::Network)).all().await;
     let (mut silent, mut answering) = (Vec::new(), Vec::new());
     for (machine, reply) in replies.into_iter().filter(|(machine, _)| machine.address.is_ok()) {
         match reply {
@@ -101,8 +100,7 @@ async fn whole_cluster(target: &Target, answering: impl Iterator<Item = &Machine
 }
 
 pub(crate) async fn run(target: &Target, machine: &Machine, checks: Vec<Check>) -> Result<Vec<ProbeResult>> {
-    let (mut connection, mut results) =
-        (Connection::open(target, machine, CONNECT_TIMEOUT).await?, Vec::new());
+    let (mut connection, mut results) = (Connection::open(target, machine).await?, Vec::new());
     for checks in checks.chunks(CHECKS_MAX) {
         let request = ApiRequest::new(Verb::Probe).with_body(&ProbeRequest { checks: checks.to_vec() })?;
         results.extend(connection.document::<Probes>(&request).await?.results);

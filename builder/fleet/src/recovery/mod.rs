@@ -50,8 +50,8 @@ pub struct Recovery<'a, W = Running<'a>> {
 }
 
 impl<'a> Recovery<'a> {
-    pub fn new(fleet: &'a Fleet, connect_timeout: Duration) -> Self {
-        Self { fleet, world: Running { fleet, connect_timeout } }
+    pub fn new(fleet: &'a Fleet) -> Self {
+        Self { fleet, world: Running { fleet } }
     }
 }
 

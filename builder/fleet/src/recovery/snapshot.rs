@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use cluster::git;
@@ -34,12 +33,12 @@ pub(crate) fn make_directory(cluster: &Path) -> Result<PathBuf> {
 
 /// Replaces `path` by a new snapshot, or by the `stored` one. Returns the member that has sent it, and its length.
 pub async fn save(
-    (members, connect_timeout): (&Target, Duration),
+    members: &Target,
     stored: Option<&str>,
     path: &Path,
     progress: &Progress,
 ) -> Result<(String, u64)> {
-    let replies = fan_out::send::<Etcd>(members, &ApiRequest::new(Verb::Etcd), connect_timeout).all().await;
+    let replies = fan_out::send::<Etcd>(members, &ApiRequest::new(Verb::Etcd)).all().await;
     let (machine, stored) = choose(&replies, stored)?;
     let (mut file, part) = create_part(path)?;
     let writing = || format!("writing {}", part.display());
@@ -51,7 +50,7 @@ pub async fn save(
         task.message(&format!("{} of {} MiB", received >> 20, all >> 20));
         file.write_all(data).with_context(writing)
     };
-    let mut connection = Connection::open(members, machine, connect_timeout).await?;
+    let mut connection = Connection::open(members, machine).await?;
     connection.download(&request, write).await.with_context(|| format!("asking {}", machine.name))?;
     ensure!(is_complete(&mut file)?, "the snapshot from {} is damaged: try again", machine.name);
     file.sync_all().with_context(writing)?;

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Result;
 use node_api::Verb;
@@ -30,7 +29,6 @@ pub trait World {
 #[derive(Debug)]
 pub struct Running<'a> {
     pub(super) fleet: &'a Fleet,
-    pub(super) connect_timeout: Duration,
 }
 
 impl World for Running<'_> {
@@ -39,14 +37,14 @@ impl World for Running<'_> {
         target: &Target,
         request: &ApiRequest,
     ) -> Vec<Reply<T>> {
-        fan_out::send(target, request, self.connect_timeout).all().await
+        fan_out::send(target, request).all().await
     }
 
     async fn upload(&self, snapshot: &Path, machine: &Machine) -> Result<Etcd> {
         let file = File::open(snapshot)?;
         let length = file.metadata()?.len();
         let task = self.fleet.progress.task("upload", &machine.name, Amount::Bytes(length));
-        let mut connection = Connection::open(&self.fleet.target, machine, self.connect_timeout).await?;
+        let mut connection = Connection::open(&self.fleet.target, machine).await?;
         connection.upload::<Etcd>(Verb::EtcdUpload, Upload::new(file, length, Some(task))).await
     }
 

@@ -12,7 +12,8 @@ use progress::{Amount, Outcome, Progress};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::engine::Failure;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target};
+use crate::node::CONNECT_TIMEOUT;
+use crate::node::{ApiRequest, Connection, Machine, Target};
 
 /// For services to start with a new config.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
@@ -43,8 +44,7 @@ pub async fn configure(
     envelope: String,
     progress: &Progress,
 ) -> Result<String, Failure> {
-    let mut connection =
-        Connection::open(target, machine, CONNECT_TIMEOUT).await.map_err(Failure::NoAnswer)?;
+    let mut connection = Connection::open(target, machine).await.map_err(Failure::NoAnswer)?;
     let before = starts(&mut connection).await.map_err(Failure::NoAnswer)?;
     let had_quorum = before.contains_key("etcd") && has_quorum(&mut connection).await;
     // Older machines use new network settings from their next boot.
@@ -82,7 +82,7 @@ async fn confirm(
     end: Instant,
 ) -> Result<ConfigChange> {
     let attempt = async || {
-        let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
+        let mut connection = Connection::open(target, machine).await?;
         ensure!(!had_quorum || has_quorum(&mut connection).await, "its etcd member has lost the others");
         let change: ConfigChange = connection.document(request).await?;
         ensure!(change.confirm_within_ms.is_none(), "it has not found its NIC or address");
@@ -99,7 +99,7 @@ async fn confirm(
         };
     }
     sleep_until(end + 4 * POLL).await;
-    while Connection::open(target, machine, CONNECT_TIMEOUT).await.is_err() {
+    while Connection::open(target, machine).await.is_err() {
         ensure!(
             Instant::now() < end + RETURN_TIMEOUT,
             "the new network settings do not work ({why:#}), and it does not answer with the old ones: see its console"
@@ -139,7 +139,7 @@ async fn settle(
     loop {
         // A new connection each time, because the node API itself may restart.
         let attempt = async {
-            let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
+            let mut connection = Connection::open(target, machine).await?;
             let status: Status = connection.document(&ApiRequest::new(Verb::Status)).await?;
             trial = status.config_trial.filter(|trial| trial.serial == serial);
             match &trial {

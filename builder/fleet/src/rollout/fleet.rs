@@ -27,7 +27,7 @@ use super::{drain, observe};
 use crate::kubernetes::Kubernetes;
 use crate::node::client::Refused;
 use crate::node::locked::{Answer, Waiting};
-use crate::node::{self, ApiRequest, CONNECT_TIMEOUT, Connection, Target};
+use crate::node::{self, ApiRequest, Connection, Target};
 use crate::recovery::snapshot;
 
 /// A single API server may restart in this time.
@@ -139,7 +139,7 @@ impl Fleet {
     /// Returns the state of a machine that cannot read its disk yet, and whether it needs help.
     pub(crate) async fn unlock(&self, machine: &node::Machine) -> Option<(String, bool)> {
         let waiting: Waiting =
-            Connection::open(&self.target, machine, BOOT_POLL).await.err()?.downcast().ok()?;
+            Connection::open(&self.target.within(BOOT_POLL), machine).await.err()?.downcast().ok()?;
         let (Some(challenge), Some(key)) = (&waiting.0.challenge, &self.recovery_key) else {
             return Some((waiting.to_string(), waiting.0.is_stuck));
         };
@@ -411,7 +411,7 @@ impl Fleet {
     pub async fn save_snapshot(&self, directory: &Path, name: &str) -> Result<PathBuf> {
         let directory = snapshot::make_directory(directory)?;
         let (members, path) = (self.with_parts(&[Part::Etcd]), directory.join(name));
-        let saved = snapshot::save((&members, CONNECT_TIMEOUT), None, &path, &self.progress).await;
+        let saved = snapshot::save(&members, None, &path, &self.progress).await;
         saved.context("saving a snapshot of etcd")?;
         Ok(path)
     }
@@ -481,5 +481,5 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     machine: &node::Machine,
     verb: Verb,
 ) -> Result<T> {
-    Connection::open(target, machine, CONNECT_TIMEOUT).await?.document(&ApiRequest::new(verb)).await
+    Connection::open(target, machine).await?.document(&ApiRequest::new(verb)).await
 }

@@ -14,7 +14,7 @@ use semver::Version;
 use super::machine::{Machine, System};
 use crate::kubernetes::objects::Node;
 use crate::node::fan_out::CONNECTIONS_MAX;
-use crate::node::{self, ApiRequest, CONNECT_TIMEOUT, Connection, Target};
+use crate::node::{self, ApiRequest, Connection, Target};
 
 /// Observes machines at once: those in `names`, or all. `nodes` is the list of the Kubernetes API, if it answers.
 pub async fn machines(
@@ -100,7 +100,7 @@ async fn ask(
     found: &mut Machine,
     member: &mut Option<EtcdMember>,
 ) -> Result<System> {
-    let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
+    let mut connection = Connection::open(target, machine).await?;
     let status: Status = connection.document(&ApiRequest::new(Verb::Status)).await?;
     found.config = Some(status.config_serial.unwrap_or(0));
     found.uptime = Some(Duration::from_millis(status.uptime_ms));

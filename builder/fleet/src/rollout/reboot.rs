@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::fleet::{Fleet, ask};
 use crate::kubernetes::objects::Node;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine};
+use crate::node::{ApiRequest, Connection, Machine};
 
 /// Moves the machine's work to others, reboots it, and waits until it is healthy. Returns how long it took.
 pub async fn reboot(fleet: &Fleet, machine: &Machine, end: &EndRequest) -> Result<Duration> {
@@ -32,7 +32,7 @@ pub(super) async fn reboot_after(
     let request = ApiRequest::new(Verb::Reboot).with_body(end)?;
     let boot = async {
         step.await?;
-        let mut connection = Connection::open(&fleet.target, machine, CONNECT_TIMEOUT).await?;
+        let mut connection = Connection::open(&fleet.target, machine).await?;
         connection.document::<Accepted>(&request).await.map(drop)
     };
     let needs_node = is_node_ready(fleet, machine).await;

@@ -19,7 +19,7 @@ use super::lock::Lock;
 use super::plan::Goal;
 use super::{failed, upgrade};
 use crate::kubernetes::objects::Object;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Machine, fan_out};
+use crate::node::{ApiRequest, Machine, fan_out};
 use crate::recovery::{Backup, Checked, Recovery, keys_in, snapshot};
 use crate::wait;
 
@@ -89,7 +89,7 @@ impl<'a> Rollback<'a> {
             let hint = || format!("{} has saved {name}: name it with --snapshot", taken.operator);
             let is_it = snapshot::fingerprint(&path).with_context(hint)? == taken.fingerprint;
             ensure!(is_it, "{} is another snapshot. {}", path.display(), hint());
-            let recovery = Recovery::new(whole, CONNECT_TIMEOUT);
+            let recovery = Recovery::new(whole);
             restore =
                 Some((recovery.check(Backup::read(&path)?, keys_in(directory).as_ref()).await?, taken.time));
         }
@@ -189,7 +189,7 @@ impl<'a> Rollback<'a> {
             record.write_copy(&self.directory).unwrap_or_else(|error| tracing::warn!("{error:#}"))
         };
         note(LastUpgrade { is_restoring: true, ..self.last.clone() });
-        Recovery::new(self.whole, CONNECT_TIMEOUT).restore(checked).await?;
+        Recovery::new(self.whole).restore(checked).await?;
         note(self.last.restored());
         Ok(())
     }
@@ -224,9 +224,7 @@ impl<'a> Rollback<'a> {
     /// Fails unless all machines with these parts are seen without the new version.
     async fn check_versions(&self, parts: &[Part]) -> Result<Vec<Upgrade>> {
         let replies =
-            fan_out::send(&self.fleet.with_parts(parts), &ApiRequest::new(Verb::Upgrade), CONNECT_TIMEOUT)
-                .all()
-                .await;
+            fan_out::send(&self.fleet.with_parts(parts), &ApiRequest::new(Verb::Upgrade)).all().await;
         let check = |(Machine { name, .. }, reply): fan_out::Reply<Upgrade>| {
             let upgrade = reply.with_context(|| format!("asking {name} for its version"))?;
             ensure!(!self.last.versions.contains(&upgrade.version), "{name} has the new version");
@@ -249,8 +247,7 @@ async fn record(fleet: &Fleet, directory: &Path) -> Result<LastUpgrade> {
 
 /// The machines that go back. Fails if one could not, and so would leave the cluster with mixed versions.
 async fn select(fleet: &Fleet, last: &LastUpgrade) -> Result<BTreeSet<String>> {
-    let replies =
-        fan_out::send::<Upgrade>(&fleet.target, &ApiRequest::new(Verb::Upgrade), CONNECT_TIMEOUT).all().await;
+    let replies = fan_out::send::<Upgrade>(&fleet.target, &ApiRequest::new(Verb::Upgrade)).all().await;
     let (mut upgraded, mut problems, mut is_known) = (Vec::new(), Vec::new(), fleet.api.is_some());
     for (machine, reply) in replies {
         match reply {

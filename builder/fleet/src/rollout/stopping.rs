@@ -95,7 +95,7 @@ impl<'a> Stopping<'a> {
     pub(crate) async fn begin(&mut self, group: &Target) {
         // From now on, the machines wait for this command at the end of their shutdown.
         let states = states(group).await;
-        let replies = fan_out::send(group, &self.order, CONNECT_WITHIN).all().await;
+        let replies = fan_out::send(&group.within(CONNECT_WITHIN), &self.order).all().await;
         for ((machine, reply), (_, state)) in replies.into_iter().zip(states) {
             let state = (!state.as_ref().is_err_and(is_unknown_verb)).then(ShutdownState::default);
             let observed = |accepted| Observed {
@@ -122,7 +122,7 @@ impl<'a> Stopping<'a> {
 
     /// Kills the pods and services that still run. A lost request shows in the outcome.
     pub(crate) async fn hurry(&self, group: &Target) {
-        fan_out::send::<Accepted>(group, &self.hurry, CONNECT_WITHIN).all().await;
+        fan_out::send::<Accepted>(&group.within(CONNECT_WITHIN), &self.hurry).all().await;
     }
 
     async fn poll(&mut self) {
@@ -137,7 +137,7 @@ impl<'a> Stopping<'a> {
         }
         self.hurry(&confirmed).await;
         for (machine, reply) in
-            fan_out::send(&others, &ApiRequest::new(Verb::Status), CONNECT_WITHIN).all().await
+            fan_out::send(&others.within(CONNECT_WITHIN), &ApiRequest::new(Verb::Status)).all().await
         {
             if let Some(Ok(observed)) = self.machines.get_mut(&machine.name) {
                 observed.note(!has_gone_down(&reply));
@@ -159,7 +159,7 @@ impl<'a> Stopping<'a> {
 }
 
 async fn states(group: &Target) -> Vec<Reply<ShutdownState>> {
-    fan_out::send(group, &ApiRequest::new(Verb::ShutdownState), CONNECT_WITHIN).all().await
+    fan_out::send(&group.within(CONNECT_WITHIN), &ApiRequest::new(Verb::ShutdownState)).all().await
 }
 
 /// After a reboot, the machine may be back before the next poll.

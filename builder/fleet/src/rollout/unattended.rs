@@ -11,13 +11,12 @@ use super::fleet::Fleet;
 use super::machine::{Machine, System};
 use super::systems::{self, Systems};
 use super::{failed, lock};
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, fan_out};
+use crate::node::{ApiRequest, fan_out};
 
 pub(super) async fn check(fleet: &Fleet, systems: &Systems) -> Result<()> {
     let api = fleet.api.as_ref().context("it needs the Kubernetes API")?;
     let mut failed = failed::of_lease(&api.read(lock::PATH).await?);
-    let replies =
-        fan_out::send::<Upgrade>(&fleet.target, &ApiRequest::new(Verb::Upgrade), CONNECT_TIMEOUT).all().await;
+    let replies = fan_out::send::<Upgrade>(&fleet.target, &ApiRequest::new(Verb::Upgrade)).all().await;
     let mut found = Vec::new();
     for (machine, reply) in replies {
         match reply {

@@ -13,7 +13,7 @@ use super::failed;
 use super::fleet::{Fleet, ask};
 use super::reboot::{is_node_ready, until_healthy};
 use crate::node::client::is_unknown_verb;
-use crate::node::{CONNECT_TIMEOUT, Connection, Machine, Upload};
+use crate::node::{Connection, Machine, Upload};
 
 /// An update for a machine.
 #[derive(Debug, Clone, Copy)]
@@ -66,7 +66,7 @@ impl MachineUpgrade<'_> {
         }
         let (offer, length) = self.bundle.offer().context("reading the update")?;
         let task = self.fleet.progress.task("compare", &self.machine.name, Amount::Unknown);
-        let mut connection = Connection::open(&self.fleet.target, self.machine, CONNECT_TIMEOUT).await?;
+        let mut connection = Connection::open(&self.fleet.target, self.machine).await?;
         let missing = connection.upload(Verb::UpgradeOffer, Upload::new(offer, length, None)).await?;
         task.finish(Outcome::Done(String::new()));
         Ok(Some(missing))
@@ -115,7 +115,7 @@ impl MachineUpgrade<'_> {
         let task = (length > 0)
             .then(|| self.fleet.progress.task("upload", &self.machine.name, Amount::Bytes(length)));
         let blocks = self.bundle.blocks(missing.ranges).context("reading the update")?;
-        let mut connection = Connection::open(&self.fleet.target, self.machine, CONNECT_TIMEOUT).await?;
+        let mut connection = Connection::open(&self.fleet.target, self.machine).await?;
         let writing = self.fleet.progress.task("write", &self.machine.name, Amount::Unknown);
         connection.upload::<Upgrade>(Verb::UpgradeWrite, Upload::new(blocks, length, task)).await?;
         writing.finish(Outcome::Done(String::new()));

@@ -33,9 +33,9 @@ const LOG_LINES: u64 = 2000;
 const WITHIN: Duration = Duration::from_secs(180);
 
 /// After an error or the time limit, the files until then are kept.
-pub(super) async fn collect(target: &Target, machine: &Machine, connect_timeout: Duration) -> Parts {
+pub(super) async fn collect(target: &Target, machine: &Machine) -> Parts {
     let mut parts = Parts::default();
-    let open = async || Connection::open(target, machine, connect_timeout).await;
+    let open = async || Connection::open(target, machine).await;
     let outcome =
         timeout_at(Instant::now() + WITHIN, ask(open, &mut parts)).await.context("no answer in time");
     if let Err(error) = outcome.flatten() {

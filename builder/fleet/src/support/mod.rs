@@ -7,7 +7,6 @@ mod scrub;
 
 use std::io::Write;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use cluster::{directory, text};
@@ -43,7 +42,6 @@ pub struct Support<'a> {
     pub target: &'a Target,
     /// Or why there is no client.
     pub api: Result<Kubernetes>,
-    pub connect_timeout: Duration,
     pub progress: &'a Progress,
 }
 
@@ -69,7 +67,7 @@ impl Support<'_> {
         let task = self.progress.task("collect", "machines", Amount::Steps(machines.len() as u64));
         // A few at a time, and none while others are scrubbed: that would use up their time limits.
         for machines in machines.chunks(MACHINES_AT_ONCE) {
-            let collect = |machine| machine::collect(self.target, machine, self.connect_timeout);
+            let collect = |machine| machine::collect(self.target, machine);
             let all: Vec<Parts> =
                 stream::iter(machines.iter().map(collect)).buffered(MACHINES_AT_ONCE).collect().await;
             for (Machine { name, .. }, parts) in machines.iter().zip(all) {

@@ -51,7 +51,7 @@ pub(super) fn run(args: &Args) -> Result<()> {
     let mut terminal = ratatui::try_init().context("preparing the terminal")?;
     let outcome = runtime.block_on(async {
         let (sender, mut updates) = mpsc::channel(UPDATE_QUEUE);
-        task::watch(&target, args.target.connect_timeout(), &sender);
+        task::watch(&target, &sender);
         let keyboard = tokio::task::spawn_blocking(move || read_keys(&sender));
         let outcome = show(&mut terminal, &mut state, &mut updates).await;
         // Ends the keyboard's thread.

@@ -20,9 +20,9 @@ const INITIAL_LINES: u64 = 100;
 /// Events to request at first.
 const INITIAL_EVENTS: u64 = 100;
 
-pub(super) fn watch(target: &Target, limit: Duration, sender: &Sender<Update>) {
+pub(super) fn watch(target: &Target, sender: &Sender<Update>) {
     for machine in &target.machines {
-        let one = Watch { target: target.clone(), machine: machine.clone(), limit, updates: sender.clone() };
+        let one = Watch { target: target.clone(), machine: machine.clone(), updates: sender.clone() };
         tokio::spawn(one.clone().status());
         tokio::spawn(one.clone().events());
         tokio::spawn(one.logs());
@@ -33,13 +33,13 @@ pub(super) fn watch(target: &Target, limit: Duration, sender: &Sender<Update>) {
 struct Watch {
     target: Target,
     machine: Machine,
-    limit: Duration,
+
     updates: Sender<Update>,
 }
 
 impl Watch {
     async fn connect(&self) -> Result<Connection> {
-        Connection::open(&self.target, &self.machine, self.limit).await
+        Connection::open(&self.target, &self.machine).await
     }
 
     async fn status(self) {

@@ -23,6 +23,7 @@ fn state() -> State {
     let target = Target {
         contact: None,
         pools: None,
+        connect_timeout: fleet::node::CONNECT_TIMEOUT,
         cluster: "demo".to_owned(),
         machines: vec![machine("cp1", "control-plane"), machine("w1", "worker")],
         tls: Arc::new(tls),

@@ -25,7 +25,7 @@ pub(super) fn run(args: &TargetArgs, port: u16) -> Result<()> {
         print::line(guard.address())?;
         eprintln!("Only this computer can open the page. Ctrl-C ends it.");
         guard.single_use_address().iter().for_each(|address| open_browser(address));
-        let monitor = Monitor::start(target, api.ok(), args.connect_timeout());
+        let monitor = Monitor::start(target, api.ok());
         Arc::new(Server::new(guard, monitor)).run(listener).await
     })
 }

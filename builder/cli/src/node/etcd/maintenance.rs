@@ -56,7 +56,7 @@ pub(super) fn move_leader(args: &MoveLeaderArgs, context: &Context) -> Result<()
     let [machine] = target.machines.as_slice() else { bail!("name the new leader with --node MACHINE") };
     let request = ApiRequest::new(Verb::EtcdLead);
     let _: Etcd = runtime()?
-        .block_on(ask(&target, machine, &args.target, &request))
+        .block_on(ask(&target, machine, &request))
         .with_context(|| format!("making {} the leader", machine.name))?;
     if context.json {
         return print::json(json!({ "leader": machine.name }));

@@ -73,13 +73,8 @@ fn members(target: Target, context: &Context) -> Result<Target> {
     Ok(target)
 }
 
-async fn ask<T: DeserializeOwned>(
-    target: &Target,
-    machine: &Machine,
-    args: &TargetArgs,
-    request: &ApiRequest,
-) -> Result<T> {
-    Connection::open(target, machine, args.connect_timeout()).await?.document(request).await
+async fn ask<T: DeserializeOwned>(target: &Target, machine: &Machine, request: &ApiRequest) -> Result<T> {
+    Connection::open(target, machine).await?.document(request).await
 }
 
 const HEAD: [&str; 7] = ["STATE", "VERSION", "USED", "SIZE", "SNAPSHOTS", "LAST COPY", "PROBLEM"];
@@ -87,7 +82,7 @@ const HEAD: [&str; 7] = ["STATE", "VERSION", "USED", "SIZE", "SNAPSHOTS", "LAST 
 fn status(args: &StatusArgs, context: &Context) -> Result<()> {
     let target = members(args.target.load()?, context)?;
     let request = ApiRequest::new(node_api::Verb::Etcd);
-    show::table_of::<Etcd>(&target, &args.target, context, &request, &HEAD, rows)
+    show::table_of::<Etcd>(&target, context, &request, &HEAD, rows)
 }
 
 /// A row for the member with its latest snapshot, and one for each other snapshot.

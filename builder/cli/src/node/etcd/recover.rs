@@ -23,7 +23,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let names = args.target.names();
     ensure!(names.len() <= 1, "only one member can stay: name it with --node");
     let (fleet, runtime) = (args.target.fleet(context)?, runtime()?);
-    let recovery = Recovery::new(&fleet, args.target.connect_timeout());
+    let recovery = Recovery::new(&fleet);
     let survivor = runtime.block_on(recovery.survivor(names.first().map(String::as_str)))?;
     let Survivor { machine, lost } = &survivor;
     let (name, others) = (&machine.name, lost.join(", "));

@@ -32,7 +32,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         "a restore replaces the data of all members: leave --node out"
     );
     let (backup, keys) = (Backup::read(&args.file)?, keys_in(&args.target.directory()?));
-    let (recovery, runtime) = (Recovery::new(&fleet, args.target.connect_timeout()), runtime()?);
+    let (recovery, runtime) = (Recovery::new(&fleet), runtime()?);
     let checked = runtime.block_on(recovery.check(backup, keys.as_ref()))?;
     context.progress.note(&checked.backup.describe(Timestamp::now()));
     let cluster = &fleet.target.cluster;

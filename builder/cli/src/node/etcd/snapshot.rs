@@ -28,9 +28,12 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     // Nobody reads the output of a nightly job.
     args.target.place()?.refuse_if_ambiguous()?;
     let target = members(args.target.load()?, context)?;
-    let from = (&target, args.target.connect_timeout());
-    let (machine, length) =
-        runtime()?.block_on(snapshot::save(from, args.stored.as_deref(), &args.file, &context.progress))?;
+    let (machine, length) = runtime()?.block_on(snapshot::save(
+        &target,
+        args.stored.as_deref(),
+        &args.file,
+        &context.progress,
+    ))?;
     if context.json {
         return print::json(json!({ "file": args.file, "machine": machine, "bytes": length }));
     }

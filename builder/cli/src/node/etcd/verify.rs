@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use cluster::directory;
 use fleet::kubernetes::Kubernetes;
-use fleet::node::{CONNECT_TIMEOUT, Target};
+use fleet::node::Target;
 use fleet::recovery::snapshot;
 use fleet::recovery::{Backup, Recovery, drill};
 use fleet::rollout::Fleet;
@@ -49,7 +49,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             new: BTreeSet::new(),
             progress: context.progress.clone(),
         };
-        runtime()?.block_on(Recovery::new(&fleet, CONNECT_TIMEOUT).drill(backup, &keys))
+        runtime()?.block_on(Recovery::new(&fleet).drill(backup, &keys))
     })?;
     if context.json {
         return print::json(json!(contents));

@@ -46,7 +46,14 @@ fn cluster(names: &[&str], now: Instant) -> State {
         .with_no_client_auth();
     let machines = names.iter().map(machine).collect();
     let mut state = State::new(
-        &Target { cluster: "demo".to_owned(), machines, tls: tls.into(), contact: None, pools: None },
+        &Target {
+            cluster: "demo".to_owned(),
+            machines,
+            tls: tls.into(),
+            contact: None,
+            pools: None,
+            connect_timeout: fleet::node::CONNECT_TIMEOUT,
+        },
         true,
         now,
     );

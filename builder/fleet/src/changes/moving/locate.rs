@@ -13,7 +13,7 @@ use node_api::Verb;
 use node_api::reply::Config;
 
 use super::super::Cluster;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Machine, Target, fan_out};
+use crate::node::{ApiRequest, Machine, Target, fan_out};
 
 /// The list of machines before the last move.
 const FORMER_FILE: &str = "machines-before-move.toml";
@@ -48,8 +48,7 @@ impl Cluster<'_> {
                     candidates.get(&machine.name).map(|own| self.around.site.node_api(&machine.name, *own));
                 tried.machines.extend(address.map(|address| Machine { address, ..machine.clone() }));
             }
-            let replies =
-                fan_out::send::<Config>(&tried, &ApiRequest::new(Verb::Config), CONNECT_TIMEOUT).all().await;
+            let replies = fan_out::send::<Config>(&tried, &ApiRequest::new(Verb::Config)).all().await;
             for (found, config) in
                 replies.into_iter().filter_map(|(machine, reply)| Some((machine, reply.ok()?)))
             {

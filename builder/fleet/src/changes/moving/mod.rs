@@ -24,7 +24,7 @@ use node_api::request::EndRequest;
 use progress::{Amount, Outcome};
 
 use super::Cluster;
-use crate::node::{ApiRequest, CONNECT_TIMEOUT, Connection, Machine, Target, fan_out};
+use crate::node::{ApiRequest, Connection, Machine, Target, fan_out};
 use crate::recovery::snapshot;
 use crate::rollout::configure::configure;
 use crate::rollout::shutdown::Shutdown;
@@ -208,7 +208,7 @@ impl Cluster<'_> {
 
     async fn stage(&self, target: &Target, machine: &Machine) -> Result<String> {
         let request = ApiRequest::new(Verb::Configure).with_text(self.envelope(machine)?);
-        let mut connection = Connection::open(target, machine, CONNECT_TIMEOUT).await?;
+        let mut connection = Connection::open(target, machine).await?;
         let ConfigChange { serial, reboot_because, .. } = connection.document(&request).await?;
         ensure!(reboot_because.is_some(), "it has not kept config {serial} for its next boot");
         Ok(format!("has stored config {serial} for its next boot"))
@@ -267,9 +267,7 @@ async fn refuse_unnamed(fleet: &Fleet, moving: &BTreeSet<String>, accepts_doubt:
         return Ok(());
     }
     members.machines.retain(|machine| moving.contains(&machine.name));
-    for (machine, reply) in
-        fan_out::send::<Etcd>(&members, &ApiRequest::new(Verb::Etcd), CONNECT_TIMEOUT).all().await
-    {
+    for (machine, reply) in fan_out::send::<Etcd>(&members, &ApiRequest::new(Verb::Etcd)).all().await {
         let member = reply.with_context(|| format!("asking {} about etcd", machine.name))?.member;
         let member = member.filter(|member| !member.members.is_empty());
         ensure!(
