@@ -1,15 +1,17 @@
 //! Checks that a whole cluster works: its machines, etcd, the Kubernetes API, the Nodes and DNS.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{StreamExt as _, stream};
+use machine_config::machine::Cluster;
 use machine_config::{Part, PlainConfig};
 use node_api::Verb;
-use node_api::health::STEADY_FOR;
+use node_api::health::{STEADY_FOR, Streak};
 use node_api::inspect::Check;
 use node_api::reply::{Config, Etcd, Services};
-use progress::{Amount, Outcome};
+use progress::{Amount, Outcome, Progress};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -28,6 +30,9 @@ const NODE_PARTS: [Part; 2] = [Part::ControlPlane, Part::Worker];
 pub struct Report {
     pub healthy: bool,
     pub checks: Vec<CheckResult>,
+    /// How often the services of all machines have started.
+    #[serde(skip)]
+    starts: u32,
 }
 
 #[derive(Debug, Serialize)]
@@ -45,8 +50,9 @@ pub async fn check(fleet: &Fleet) -> Report {
     // With a client, `observe` would wait for the Kubernetes API.
     let client = fleet.api.take();
     let api = || client.as_ref().context("the cluster's directory has no kubeconfig for this identity");
+    let starts = Cell::new(0);
     let outcomes = tokio::join!(
-        machines(&fleet),
+        machines(&fleet, &starts),
         etcd(&fleet),
         async { api()?.text("/readyz").await.map(|_| "ready".to_owned()) },
         async { nodes(&fleet, api()?).await },
@@ -59,22 +65,31 @@ pub async fn check(fleet: &Fleet) -> Report {
             healthy: outcome.is_ok(),
             detail: outcome.unwrap_or_else(|error| format!("{error:#}")),
         }));
-    Report { healthy: checks.iter().all(|check| check.healthy), checks }
+    Report { healthy: checks.iter().all(|check| check.healthy), checks, starts: starts.get() }
 }
 
-/// Waits until all checks have passed for [`STEADY_FOR`]. After `limit`, the first failed check ends the wait.
+/// Waits until all checks have passed and no service has restarted for [`STEADY_FOR`]. After `limit`, the first failed
+/// check or restart ends the wait.
 pub async fn wait(fleet: &Fleet, limit: Duration) -> Report {
-    let task = fleet.progress.task("wait", "for a healthy cluster", Amount::Unknown);
-    let (started, mut healthy_since) = (Instant::now(), None);
+    until_steady(async || check(fleet).await, limit, &fleet.progress).await
+}
+
+async fn until_steady(check: impl AsyncFn() -> Report, limit: Duration, progress: &Progress) -> Report {
+    let task = progress.task("wait", "for a healthy cluster", Amount::Unknown);
+    let (started, mut streak, mut was_healthy) = (Instant::now(), Streak::default(), false);
     loop {
-        let report = check(fleet).await;
+        let mut report = check().await;
+        let steady = streak.note(started.elapsed(), [(report.starts, report.healthy)]);
+        let has_restarted = was_healthy && steady == Some(Duration::ZERO);
+        was_healthy = report.healthy;
+        if has_restarted && let Some(machines) = report.checks.first_mut() {
+            (report.healthy, machines.healthy) = (false, false);
+            machines.detail = "a service has restarted (see: slipway events)".to_owned();
+        }
         match report.checks.iter().find(|check| !check.healthy) {
             Some(_) if started.elapsed() >= limit => return report,
-            Some(failed) => {
-                healthy_since = None;
-                task.message(&format!("{}: {}", failed.name, failed.detail));
-            }
-            None if healthy_since.get_or_insert_with(Instant::now).elapsed() >= STEADY_FOR => {
+            Some(failed) => task.message(&format!("{}: {}", failed.name, failed.detail)),
+            None if steady >= Some(STEADY_FOR) => {
                 task.finish(Outcome::Done(String::new()));
                 return report;
             }
@@ -84,13 +99,15 @@ pub async fn wait(fleet: &Fleet, limit: Duration) -> Report {
     }
 }
 
-async fn machines(fleet: &Fleet) -> Result<String> {
+async fn machines(fleet: &Fleet, starts: &Cell<u32>) -> Result<String> {
     let observed = fleet.observe(None).await?;
     let check = async |machine: &Machine| {
         let found = observed.iter().find(|it| it.name == machine.name).context("it was not observed")?;
         found.system.as_ref().map_err(|problem| anyhow!("{problem}"))?;
         // A machine's status omits the services that an operator has stopped.
         let services = ask::<Services>(&fleet.target, machine, Verb::Services).await?.services;
+        let wanted = services.iter().filter(|it| it.wanted);
+        starts.update(|sum| wanted.fold(sum, |sum, it| sum.wrapping_add(it.starts)));
         let stopped =
             Vec::from_iter(services.into_iter().filter(|it| it.milestone && !it.wanted).map(|it| it.name));
         ensure!(stopped.is_empty(), "stopped services: {}", stopped.join(", "));
@@ -121,20 +138,24 @@ async fn nodes(fleet: &Fleet, api: &Kubernetes) -> Result<String> {
     summarise(on_each(&fleet.with_parts(&NODE_PARTS), check).await, "Ready")
 }
 
-/// The Service leads only to pods of CoreDNS that pass their readiness probe.
 async fn dns(fleet: &Fleet) -> Result<String> {
     let workers = fleet.with_parts(&[Part::Worker]);
     ensure!(!workers.machines.is_empty(), "CoreDNS needs a worker, and the cluster has none");
     let check = async |machine: &Machine| {
         let config: Config = ask(&workers, machine, Verb::Config).await?;
         let cluster = PlainConfig::parse(&config.text).context("reading the machine's config")?.cluster;
-        let connect = Check::Tcp { host: cluster.dns_service_address().to_string(), port: 53 };
-        match probe::run(&workers, machine, vec![connect]).await?.pop().context("the probe has no result")? {
-            result if result.fault.is_some() => bail!("connecting to CoreDNS: {}", result.text),
-            _ => Ok(()),
-        }
+        dns_answers(&workers, machine, &cluster).await
     };
     summarise(on_each(&workers, check).await, "workers reach CoreDNS")
+}
+
+/// The Service leads only to pods of CoreDNS that pass their readiness probe.
+pub(crate) async fn dns_answers(target: &Target, machine: &Machine, cluster: &Cluster) -> Result<()> {
+    let connect = Check::Tcp { host: cluster.dns_service_address().to_string(), port: 53 };
+    match probe::run(target, machine, vec![connect]).await?.pop().context("the probe has no result")? {
+        result if result.fault.is_some() => bail!("connecting to CoreDNS: {}", result.text),
+        _ => Ok(()),
+    }
 }
 
 async fn on_each(target: &Target, check: impl AsyncFn(&Machine) -> Result<()>) -> Vec<(String, Result<()>)> {
@@ -160,5 +181,24 @@ mod tests {
     async fn a_cluster_without_machines_or_a_kubeconfig_fails_every_check() {
         let report = check(&Fleet::simulated(Vec::new())).await;
         assert!(!report.healthy && report.checks.iter().all(|check| !check.healthy), "{report:?}");
+    }
+
+    /// Waits for a cluster that passes every check. `starts` gets the seconds since the first one.
+    async fn wait_with(starts: fn(u32) -> u32) -> (bool, u64) {
+        let begun = Instant::now();
+        let check = async || Report {
+            healthy: true,
+            checks: vec![CheckResult { name: "machines", healthy: true, detail: String::new() }],
+            starts: starts(begun.elapsed().as_secs().try_into().unwrap()),
+        };
+        let report = until_steady(check, Duration::from_secs(60), &Progress::silent()).await;
+        (report.healthy, begun.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restart_between_two_checks_extends_the_wait_and_a_restart_loop_fails_it() {
+        assert_eq!(wait_with(|_| 1).await, (true, 10));
+        assert_eq!(wait_with(|seconds| u32::from(seconds > 7)).await, (true, 18));
+        assert_eq!(wait_with(|seconds| seconds / 8).await, (false, 64));
     }
 }

@@ -21,7 +21,7 @@ use crate::node::client::is_unknown_verb;
 use crate::node::{Machine, Target};
 use crate::rollout::Fleet;
 use crate::rollout::fleet::ask;
-use crate::{probe, wait};
+use crate::{health, probe, wait};
 
 /// Longer than controllers wait for the Leases in the snapshot.
 const STEADY_FOR: Duration = Duration::from_secs(20);
@@ -48,7 +48,7 @@ pub(super) async fn wait(fleet: &Fleet, nodes: &Target) -> Result<()> {
         let since = good_since.take().unwrap_or_else(Instant::now);
         match &fleet.api {
             Some(api) => unready = round.pods_answer(api).await?,
-            None if has_workers => round.dns_answers().await?,
+            None if has_workers => round.all_reach_dns().await?,
             None => {}
         }
         ensure!(unready.is_empty() || started.elapsed() > START_WITHIN, "pods are starting");
@@ -114,11 +114,12 @@ impl Round<'_> {
     }
 
     /// For operators without a kubeconfig.
-    async fn dns_answers(&self) -> Result<()> {
-        let check = Check::Tcp { host: self.cluster.dns_service_address().to_string(), port: 53 };
+    async fn all_reach_dns(&self) -> Result<()> {
         for machine in &self.nodes.machines {
-            let asking = || format!("reaching CoreDNS from {}", machine.name);
-            self.any_answers(machine, vec![check.clone()]).await.with_context(asking)?;
+            match health::dns_answers(self.nodes, machine, &self.cluster).await {
+                Err(error) if is_unknown_verb(&error) => {}
+                outcome => outcome.with_context(|| format!("reaching CoreDNS from {}", machine.name))?,
+            }
         }
         Ok(())
     }
