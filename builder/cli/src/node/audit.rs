@@ -62,6 +62,9 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let (inventory, errors) = if args.images.is_empty() {
         of_machines(&args.target)?
     } else {
+        if !args.target.names().is_empty() {
+            tracing::warn!("--node has no effect when images are audited");
+        }
         (of_images(&args.images)?, Vec::new())
     };
     let directory = match &args.feeds {

@@ -15,6 +15,7 @@ use node_api::inspect::{CaptureRequest, Captured, Protocol};
 use node_api::limits::CAPTURE_SECONDS_MAX;
 use serde_json::Value;
 
+use super::named::Named;
 use super::target_args::TargetArgs;
 use super::{print, runtime};
 use crate::Context;
@@ -52,7 +53,7 @@ pub struct Args {
     #[arg(long, value_name = "BYTES")]
     snap_length: Option<u32>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 fn protocol(text: &str) -> Result<Protocol, &'static str> {

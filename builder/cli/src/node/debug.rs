@@ -1,8 +1,8 @@
 //! `slipway debug`
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read, Write as _};
-use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use base64::Engine as _;
@@ -28,17 +28,18 @@ pub struct Args {
     #[command(flatten)]
     target: OneArgs,
     /// Archive of `docker save`, or an OCI layout
-    image: PathBuf,
+    #[arg(required_unless_present = "node")]
+    image: Option<OsString>,
     /// Program and arguments. Default: those of the image
     #[arg(last = true)]
     command: Vec<String>,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    let selected = args.target.target();
+    let (selected, path) = args.target.target_and(args.image.as_deref(), "IMAGE")?;
     let (target, machine) = selected.load_one()?;
-    let task = context.progress.detail("read", &args.image.to_string_lossy(), Amount::Unknown);
-    let image = PlainImage::open(&args.image).with_context(|| format!("reading {}", args.image.display()))?;
+    let task = context.progress.detail("read", &path.to_string_lossy(), Amount::Unknown);
+    let image = PlainImage::open(path.as_ref()).with_context(|| format!("reading {}", path.display()))?;
     task.finish(Outcome::Done(String::new()));
     let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let term = std::env::var("TERM").ok().filter(|_| has_terminal).map(|name| format!("TERM={name}"));

@@ -1,5 +1,7 @@
 //! `slipway disk`: clears or adopts a disk that the system does not use.
 
+use std::ffi::OsString;
+
 use anyhow::{Context as _, Result, bail, ensure};
 use fleet::node::{ApiRequest, Connection, locked};
 use node_api::Verb;
@@ -35,7 +37,8 @@ struct DiskArgs {
     #[command(flatten)]
     target: OneArgs,
     /// Name or serial number of the disk, as in `slipway disks`
-    disk: String,
+    #[arg(required_unless_present = "node")]
+    disk: Option<OsString>,
     /// Do not ask
     #[arg(long)]
     yes: bool,
@@ -47,7 +50,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         DiskVerb::Adopt(args) => (args, true),
         DiskVerb::Keys(args) => return disk_keys::run(args, context),
     };
-    let selected = args.target.target();
+    let (selected, disk) = args.target.target_and(args.disk.as_deref(), "DISK")?;
     let target = selected.load()?;
     let machine = target.machines.first().context("no machine is selected")?;
     let name = &machine.name;
@@ -56,7 +59,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let ask = async |request: &ApiRequest| open().await?.document::<Disks>(request).await;
     let found = runtime.block_on(ask(&ApiRequest::new(Verb::Disks)));
     let found = found.with_context(|| format!("listing the disks of {name}"))?;
-    let disk = find(&found.disks, &args.disk).with_context(|| format!("choosing a disk of {name}"))?;
+    let disk =
+        find(&found.disks, &disk.to_string_lossy()).with_context(|| format!("choosing a disk of {name}"))?;
     let seen = WipeRequest {
         name: disk.name.clone(),
         size_bytes: disk.size_bytes,

@@ -19,7 +19,7 @@ pub struct Args {
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    let (selected, runtime) = (args.target.target(), runtime()?);
+    let (selected, runtime) = (args.target.target()?, runtime()?);
     let name = selected.load()?.machines.pop().context("no machine is selected")?.name;
     let fleet = selected.fleet(context)?;
     let pods = runtime.block_on(out_of_service::check(&fleet, &name))?;

@@ -7,6 +7,7 @@ use cluster::directory::read_header;
 use fleet::node::Pools;
 use fleet::pool;
 use jiff::Timestamp;
+use lab_cluster::MachineName;
 use node_api::reply::MemberState;
 use serde_json::json;
 
@@ -44,19 +45,24 @@ enum Verb {
 
 #[derive(Debug, clap::Args)]
 struct Members {
-    /// Names as in `slipway pool list`
-    #[arg(value_name = "MEMBER", required = true)]
-    names: Vec<String>,
+    /// Member names, as shown by `slipway pool list`
+    #[arg(value_name = "[LAB/]MEMBER", value_delimiter = ',', required_unless_present = "node")]
+    names: Vec<MachineName>,
+    /// Member names, instead of the arguments
+    #[arg(short, long, value_name = "[LAB/]MEMBER", value_delimiter = ',', help_heading = "Machines")]
+    node: Vec<MachineName>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    let (cluster, names) = match &args.verb {
-        Verb::List(cluster) => (cluster, &[][..]),
-        Verb::Approve(members) | Verb::Remove { members, .. } => (&members.cluster, &members.names[..]),
+    let target: TargetArgs = match &args.verb {
+        Verb::List(cluster) => cluster.select(Vec::new()),
+        Verb::Approve(members) | Verb::Remove { members, .. } => {
+            members.cluster.select([&members.names[..], &members.node].concat())
+        }
     };
-    let target: TargetArgs = cluster.select(Vec::new());
+    let names = &target.names();
     let (fleet, runtime) = (target.fleet(context)?, runtime()?);
     let pools =
         fleet.target.pools.as_ref().context("the cluster has no [[pool]]: see docs/configure/pools.md")?;

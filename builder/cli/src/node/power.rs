@@ -127,6 +127,9 @@ pub(super) fn run_reboot(args: &RebootArgs, context: &Context) -> Result<()> {
             !args.dry_run && args.up_for.is_none(),
             "--dry-run and --up-for are for the whole cluster: use --all"
         );
+        if args.parallel != 1 {
+            tracing::warn!("--parallel has no effect without --all: the named machines reboot at once");
+        }
         return run(&args.end, Verb::Reboot, &end, context);
     }
     let (mut fleet, runtime) = (args.end.target.target()?.fleet(context)?, runtime()?);

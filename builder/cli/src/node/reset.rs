@@ -33,7 +33,7 @@ pub struct Args {
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
-    let selected = args.target.target();
+    let selected = args.target.target()?;
     let target = selected.load()?;
     let machine = target.machines.first().context("no machine is selected")?;
     let name = &machine.name;

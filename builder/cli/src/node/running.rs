@@ -5,6 +5,7 @@ use fleet::node::ApiRequest;
 use node_api::Verb;
 use node_api::reply::Config;
 
+use super::named::Named;
 use super::table::clean;
 use super::target_args::TargetArgs;
 use super::{print, show};
@@ -16,7 +17,7 @@ pub struct Args {
     #[arg(long)]
     text: bool,
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 const HEAD: [&str; 6] = ["CLUSTER", "ROLE", "SERIAL", "SOURCE", "ISSUED", "EXPIRES"];

@@ -6,6 +6,7 @@ use node_api::Verb;
 use node_api::reply::{Accepted, Service, Services, State};
 use node_api::request::{Signal, SignalRequest};
 
+use super::named::Named;
 use super::show::{self, bytes};
 use super::style::Severity;
 use super::table::Cell;
@@ -24,7 +25,7 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Order {
     /// List services
-    List(List),
+    List(Named<TargetArgs>),
     /// Start a service and reset its restart limit
     Start(ServiceArg),
     /// Stop a service
@@ -41,12 +42,6 @@ enum Order {
     Hold(ServiceArg),
     /// End a hold of a service
     Release(ServiceArg),
-}
-
-#[derive(Debug, clap::Args)]
-struct List {
-    #[command(flatten)]
-    target: TargetArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -76,7 +71,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         |one: &ServiceArg, verb| order(&one.target, context, &ApiRequest::for_service(verb, &one.service));
     match &args.order {
         None => list(&args.target, context),
-        Some(Order::List(args)) => list(&args.target, context),
+        Some(Order::List(target)) => list(target, context),
         Some(Order::Start(args)) => one(args, Verb::Start),
         Some(Order::Stop(args)) => one(args, Verb::Stop),
         Some(Order::Restart(args)) => one(args, Verb::Restart),

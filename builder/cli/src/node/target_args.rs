@@ -1,6 +1,7 @@
 //! The options that select a cluster and its machines.
 
 use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,20 +22,11 @@ use crate::lab::target::announce;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Machines")]
 pub struct TargetArgs {
-    /// Cluster directory. Default: the cluster of the only running lab
-    #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
-    cluster: Option<PathBuf>,
-    /// Machine names, with their lab if several run. Default: all, for commands that only read
+    /// Machines to act on. Add the lab's name if several labs are running. Default: all, for read-only commands
     #[arg(short, long, value_name = "[LAB/]MACHINE", value_delimiter = ',')]
     node: Vec<MachineName>,
-    /// Client certificate in the cluster directory's node-api/. Default: admin, or the only one
-    #[arg(long, value_name = "NAME")]
-    identity: Option<String>,
-    /// Time limit for connecting to a machine, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = seconds)]
-    timeout: f64,
     #[command(flatten)]
-    no_lab: NoLab,
+    access: ClusterArgs,
 }
 
 /// The options of verbs that change machines: these need `--node` or `--all`.
@@ -77,18 +69,21 @@ impl ChangeArgs {
     }
 }
 
-/// The options of verbs that make one machine lose data, which has to be named.
+/// The options of verbs for exactly one machine, which has to be named.
 #[derive(Debug, clap::Args)]
 pub struct OneArgs {
-    /// Name of the machine, with its lab if several run
-    #[arg(value_name = "[LAB/]MACHINE")]
-    machine: MachineName,
+    /// Machine to act on. Add the lab's name if several labs are running
+    #[arg(value_name = "[LAB/]MACHINE", required_unless_present = "node")]
+    machine: Option<OsString>,
+    /// Machine to act on, instead of the argument
+    #[arg(short, long, value_name = "[LAB/]MACHINE", help_heading = "Machines")]
+    node: Option<MachineName>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
 /// The options of verbs without `--node`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct ClusterArgs {
     /// Cluster directory. Default: the cluster of the only running lab
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER", help_heading = "Machines")]
@@ -96,7 +91,7 @@ pub struct ClusterArgs {
     /// Client certificate in the cluster directory's node-api/. Default: admin, or the only one
     #[arg(long, value_name = "NAME", help_heading = "Machines")]
     identity: Option<String>,
-    /// Time limit for connecting to the machine, in seconds
+    /// Time limit for connecting to a machine, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = seconds, help_heading = "Machines")]
     timeout: f64,
     #[command(flatten)]
@@ -104,21 +99,30 @@ pub struct ClusterArgs {
 }
 
 impl OneArgs {
-    pub(super) fn target(&self) -> TargetArgs {
-        self.cluster.select(vec![self.machine.clone()])
+    pub(super) fn target(&self) -> Result<TargetArgs> {
+        Ok(self.cluster.select(vec![match (&self.machine, &self.node) {
+            (Some(name), None) => name.to_string_lossy().parse()?,
+            (None, Some(name)) => name.clone(),
+            _ => bail!("name one machine, either as an argument or with --node"),
+        }]))
+    }
+
+    /// For a verb with a second argument, which comes first if `--node` names the machine.
+    pub(super) fn target_and<'a>(
+        &'a self,
+        second: Option<&'a OsStr>,
+        name: &str,
+    ) -> Result<(TargetArgs, &'a OsStr)> {
+        match (&self.node, &self.machine, second) {
+            (Some(node), Some(first), None) => Ok((self.cluster.select(vec![node.clone()]), first)),
+            _ => Ok((self.target()?, second.with_context(|| format!("the argument {name} is missing"))?)),
+        }
     }
 }
 
 impl ClusterArgs {
     pub(super) fn select(&self, node: Vec<MachineName>) -> TargetArgs {
-        let Self { cluster, identity, timeout, no_lab } = self;
-        TargetArgs {
-            cluster: cluster.clone(),
-            node,
-            identity: identity.clone(),
-            timeout: *timeout,
-            no_lab: *no_lab,
-        }
+        TargetArgs { node, access: self.clone() }
     }
 }
 
@@ -154,7 +158,13 @@ impl TargetArgs {
 
     fn load_machines(&self, machines: &[String]) -> Result<Target> {
         let (cluster, site) = self.find_cluster()?;
-        Target::load_within(&cluster, self.identity.as_deref(), machines, &site, self.connect_timeout())
+        Target::load_within(
+            &cluster,
+            self.access.identity.as_deref(),
+            machines,
+            &site,
+            self.connect_timeout(),
+        )
     }
 
     /// A client of the Kubernetes API, with the administrator's kubeconfig.
@@ -166,7 +176,7 @@ impl TargetArgs {
     /// Like [`Self::kubernetes`]. Users without a kubeconfig have access to the node API only.
     pub(super) fn find_kubernetes(&self) -> Result<Option<Kubernetes>> {
         let (cluster, site) = self.find_cluster()?;
-        Kubernetes::find_for(&cluster, self.identity.as_deref(), &site)
+        Kubernetes::find_for(&cluster, self.access.identity.as_deref(), &site)
     }
 
     pub(super) fn directory(&self) -> Result<PathBuf> {
@@ -175,7 +185,7 @@ impl TargetArgs {
 
     /// The directory of `--cluster`.
     pub(super) fn named_directory(&self) -> Option<PathBuf> {
-        self.cluster.clone()
+        self.access.cluster.clone()
     }
 
     /// The whole cluster, for changes of its machines.
@@ -214,11 +224,11 @@ impl TargetArgs {
     }
 
     pub(super) fn place(&self) -> Result<Place> {
-        if let (None, Some(cluster)) = (self.lab()?, &self.cluster) {
-            return Place::of_directory(cluster, self.no_lab).inspect(announce);
+        if let (None, Some(cluster)) = (self.lab()?, &self.access.cluster) {
+            return Place::of_directory(cluster, self.access.no_lab).inspect(announce);
         }
-        ensure!(!self.no_lab.no_lab, "--no-lab needs --cluster, and machine names without a lab");
-        let labs = running::list(self.cluster.as_deref())?;
+        ensure!(!self.access.no_lab.no_lab, "--no-lab needs --cluster, and machine names without a lab");
+        let labs = running::list(self.access.cluster.as_deref())?;
         let mut running = labs.iter().filter(|lab| lab.ports.is_some());
         Place::of_lab(match self.lab()? {
             Some(name) => {
@@ -240,7 +250,7 @@ impl TargetArgs {
     }
 
     pub(super) fn connect_timeout(&self) -> Duration {
-        Duration::from_secs_f64(self.timeout)
+        Duration::from_secs_f64(self.access.timeout)
     }
 }
 

@@ -51,6 +51,9 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     if args.status {
         return status(args, context);
     }
+    if args.parallel != 1 && !args.target.is_all() {
+        tracing::warn!("--parallel has no effect without --all: the named machines upgrade one at a time");
+    }
     let bundles = args.bundles.iter().map(|path| Bundle::open(path)).collect::<Result<Vec<_>>>()?;
     if args.target.is_all() {
         ensure!(

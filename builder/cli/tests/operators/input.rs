@@ -95,3 +95,33 @@ fn health_gives_up_on_a_silent_machine_after_the_timeout() {
     let printed = office.exits(1, "slipway health --cluster prod --timeout 0.2");
     assert_eq!(printed.matches("no answer within 0.2 s").count(), 3, "{printed}");
 }
+
+#[test]
+fn a_machine_is_named_by_an_argument_or_with_node() {
+    let office = Office::new();
+    let commands = "reset @,out-of-service @,disk wipe @ sdb,disk adopt @ sdb,debug @ a/b.tar -- sh,config running @,\
+                    services list @,etcd status @,etcd defrag @,etcd move-leader @,etcd recover @,capture @ -o a,\
+                    dashboard @ --web,pool approve @,pool remove @";
+    for command in commands.split(',') {
+        for name in ["absent/w1", "--node absent/w1"] {
+            let printed = office.exits(1, &format!("slipway {}", command.replace('@', name)));
+            has(&printed, "lab absent is not running");
+        }
+    }
+    has(&office.exits(1, "slipway reset w1 --node w2"), "name one machine");
+    has(&office.exits(1, "slipway disk wipe w1 sdb --node w2"), "name one machine");
+    has(&office.exits(1, "slipway disk wipe --node w1"), "DISK is missing");
+    for incomplete in ["reset", "disk wipe w1", "pool remove"] {
+        office.exits(2, &format!("slipway {incomplete}"));
+    }
+}
+
+#[test]
+fn options_without_an_effect_on_named_machines_cause_a_warning() {
+    let office = Office::new();
+    for command in
+        ["reboot w1 --parallel 2", "upgrade a.update -n w1 --parallel 2", "audit a -n w1 --offline"]
+    {
+        has(&office.exits(1, &format!("slipway {command}")), "has no effect");
+    }
+}

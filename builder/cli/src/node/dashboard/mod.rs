@@ -15,6 +15,7 @@ use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio::sync::mpsc;
 
+use super::named::Named;
 use super::runtime;
 use super::target_args::TargetArgs;
 use state::{Key, State, Update};
@@ -34,7 +35,7 @@ pub struct Args {
     #[arg(long, value_name = "PORT", requires = "web")]
     port: Option<u16>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 pub(super) fn run(args: &Args) -> Result<()> {

@@ -12,17 +12,18 @@ use super::super::target_args::TargetArgs;
 use super::super::{print, runtime};
 use super::{ask, members};
 use crate::Context;
+use crate::node::named::Named;
 
 #[derive(Debug, clap::Args)]
 pub struct DefragArgs {
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct MoveLeaderArgs {
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 pub(super) fn defrag(args: &DefragArgs, context: &Context) -> Result<()> {

@@ -12,6 +12,7 @@ use machine_config::Part;
 use node_api::reply::{Etcd, EtcdMember};
 use serde::de::DeserializeOwned;
 
+use super::named::Named;
 use super::show::{self, bytes};
 use super::style::Severity;
 use super::table::Cell;
@@ -45,7 +46,7 @@ enum Verb {
 #[derive(Debug, clap::Args)]
 struct StatusArgs {
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {

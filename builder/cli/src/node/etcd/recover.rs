@@ -8,6 +8,7 @@ use super::super::confirm::confirm;
 use super::super::target_args::TargetArgs;
 use super::super::{print, runtime};
 use crate::Context;
+use crate::node::named::Named;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "--node names the member that stays. Default: the only one that answers.")]
@@ -16,7 +17,7 @@ pub struct Args {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    target: TargetArgs,
+    target: Named<TargetArgs>,
 }
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
