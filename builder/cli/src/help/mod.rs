@@ -1,9 +1,9 @@
-//! Adds groups and examples to `--help`, and hides the options for downloads from commands that build nothing.
+//! Adds groups and examples to `--help`, and hides the options that do not affect a command.
 
 use clap::error::ErrorKind;
 use clap::{Command, CommandFactory as _, Parser as _};
 
-use crate::{Cli, mirror};
+use crate::Cli;
 
 /// A line for each example. Each command shows the lines that begin with its name.
 const EXAMPLES: &str = include_str!("examples.txt");
@@ -18,21 +18,13 @@ const GROUPS: [(&str, &str); 7] = [
     ("Set up your shell", "completion man"),
 ];
 
-/// These commands download or build, at least with one of their options. The others accept the options and ignore them.
-const BUILDING: [&str; 12] = [
-    "slipway audit",
-    "slipway build",
-    "slipway cache fill",
-    "slipway cluster apply",
-    "slipway etcd verify",
-    "slipway fetch",
-    "slipway keys secure-boot",
-    "slipway lab qemu",
-    "slipway lab up",
-    "slipway lock",
-    "slipway upgrade",
-    "slipway verify",
-];
+// All commands accept the global options, but only these use them, at least with one of their own options.
+const COMPILING: &str = "build, cache fill, cluster apply, etcd verify, lab up, upgrade";
+const DOWNLOADING: &str = "fetch, keys secure-boot, lab qemu, lock, verify";
+/// These look up roles, which the profiles of `--root` may define.
+const READING_PROFILES: &str = "cluster client, cluster encrypt, cluster kubeconfig, cluster move, cluster new, \
+    cluster renew, cluster rotate, cluster unpack, etcd defrag, etcd move-leader, etcd recover, etcd restore, \
+    etcd snapshot, etcd status, health, out-of-service, pool remove, reboot, reset, rollback, serve, shutdown";
 
 const FIRST_EXAMPLE: &str = "Try a cluster on this computer, without root or KVM:
   slipway lab up
@@ -73,19 +65,26 @@ fn describe(mut command: Command, path: &str) -> Command {
         let path = format!("{path} {}", inner.get_name());
         *inner = describe(std::mem::take(inner), &path);
     }
-    if !BUILDING.contains(&path) {
-        command = command.mut_args(|option| {
-            let is_for_builds =
-                option.get_help_heading() == Some(mirror::HEADING) || option.get_id() == "store";
-            if is_for_builds && option.is_global_set() { option.hide(true) } else { option }
-        });
-    }
+    command = command.mut_args(|it| if affects(it.get_id().as_str(), path) { it } else { it.hide(true) });
     let examples = String::from_iter(examples(path).map(|line| format!("\n  {line}")));
     if examples.is_empty() {
         return command;
     }
     let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
     command.after_help(format!("{notes}Examples:{examples}"))
+}
+
+fn affects(option: &str, path: &str) -> bool {
+    let is_in = |list: &str| list.split(", ").any(|name| path.strip_prefix("slipway ") == Some(name));
+    let downloads = is_in(COMPILING) || is_in(DOWNLOADING);
+    match option {
+        "cache" | "cache_key" | "cache_digest" | "no_cache" => is_in(COMPILING),
+        "debian_mirror" | "debian_snapshot" => downloads,
+        "store" | "offline" => downloads || is_in("audit"),
+        "root" => downloads || is_in(READING_PROFILES),
+        "node" => !is_in("etcd restore"),
+        _ => true,
+    }
 }
 
 fn examples(path: &str) -> impl Iterator<Item = &'static str> {
@@ -131,11 +130,27 @@ mod tests {
 
     #[test]
     fn only_commands_that_build_show_the_options_for_downloads() {
-        for path in BUILDING {
-            assert!(help(path).contains("--debian-mirror"), "{path}");
+        for path in COMPILING.split(", ").chain(DOWNLOADING.split(", ")) {
+            assert!(help(&format!("slipway {path}")).contains("--debian-mirror"), "{path}");
         }
         let status = help("slipway status");
         assert!(!status.contains("--debian-mirror") && status.contains("Examples:"), "{status}");
         assert!(Cli::try_parse_from(["slipway", "status", "--offline"]).is_ok());
+    }
+
+    #[test]
+    fn global_options_parse_everywhere_and_show_only_where_they_have_an_effect() {
+        let shown = |name: &str| {
+            let text = help(&format!("slipway {name}"));
+            ["--root <", "--store <", "--debian-mirror <", "--cache <"].map(|option| text.contains(option))
+        };
+        assert_eq!(shown("build"), [true; 4]);
+        assert_eq!(shown("verify"), [true, true, true, false]);
+        assert_eq!(shown("audit"), [false, true, false, false]);
+        assert_eq!(shown("logs"), [false; 4]);
+        for name in READING_PROFILES.split(", ") {
+            assert_eq!(shown(name), [true, false, false, false], "{name}");
+        }
+        assert!(Cli::try_parse_from(["slipway", "logs", "--root", "a", "--no-cache"]).is_ok());
     }
 }
