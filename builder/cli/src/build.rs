@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::ensure;
+use cluster::description::KubernetesVersion;
 use cluster::{Plan, directory, keys};
 use images::build::{BuildContext, Options};
 use images::cache::Policy;
@@ -61,7 +62,8 @@ pub struct Args {
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct KubernetesArgs {
-    /// Minor version of Kubernetes in the images, such as `1.37`. Default: the one in the profiles
+    /// Minor version of Kubernetes in the images, such as `1.37`. Default: the cluster's `kubernetes-version`, or
+    /// else the version in the profiles
     #[arg(long, value_name = "VERSION")]
     kubernetes: Option<String>,
     /// Only the servers get that version, and emulate the one before. Such an upgrade can be taken back without a loss
@@ -70,12 +72,19 @@ pub(crate) struct KubernetesArgs {
 }
 
 impl KubernetesArgs {
-    pub(crate) fn apply(&self, profiles: &mut Profiles) -> anyhow::Result<()> {
-        match &self.kubernetes {
-            Some(minor) if self.emulate => profiles.emulate_before(minor),
-            Some(minor) => profiles.use_kubernetes(minor),
-            None => Ok(()),
-        }
+    /// Refuses options whose images would behave as another version than the cluster's.
+    fn check(&self, plan: &Plan) -> anyhow::Result<()> {
+        let Some((wanted, option)) = plan.kubernetes_version.zip(self.kubernetes.as_deref()) else {
+            return Ok(());
+        };
+        let found = KubernetesVersion::of(option).map(|it| if self.emulate { it.previous() } else { it });
+        let emulate = if self.emulate { " --emulate" } else { "" };
+        ensure!(
+            found == Some(wanted),
+            "--kubernetes {option}{emulate} conflicts with kubernetes-version = \"{wanted}\" in cluster.toml: \
+             remove the option, or edit the file"
+        );
+        Ok(())
     }
 }
 
@@ -92,6 +101,9 @@ impl Args {
 }
 
 pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
+    if let Some(cluster) = &args.cluster {
+        args.kubernetes.check(&directory::read_plan(cluster, &context.catalog()?)?)?;
+    }
     let mut images = BTreeMap::from([(args.arch.unwrap_or_default(), args.roles.clone())]);
     if let Some(cluster) =
         args.cluster.as_deref().filter(|_| args.roles.is_empty() && args.components.is_empty())
@@ -123,12 +135,10 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     };
     for (arch, roles) in images {
         let order = Order { roles, ..order.clone() };
-        let mut build = context.build()?;
+        let mut build = prepare(args.cluster.as_deref(), &args.kubernetes, arch, context)?;
         if args.cold {
             build.options = Options { cold: true, cache: Policy::Never, ..build.options };
         }
-        args.kubernetes.apply(&mut build.profiles)?;
-        add_cluster(&mut build, args.cluster.as_deref(), arch, context)?;
         if args.dev {
             build.profiles.compile_for_development();
         }
@@ -140,18 +150,28 @@ pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
     inputs.map_or(Ok(()), |inputs| freshness::record(&order, &inputs))
 }
 
-/// Adds the settings of a cluster to all roles, selects the architecture, and uses the cluster's lock.
-pub fn add_cluster(
-    build: &mut BuildContext,
+/// Prepares a build with the version of Kubernetes, settings and lock of a cluster. `options` override its version.
+pub(crate) fn prepare(
     cluster: Option<&Path>,
+    options: &KubernetesArgs,
     arch: Arch,
     context: &Context,
-) -> anyhow::Result<()> {
-    if let Some(cluster) = cluster {
-        add_settings(&mut build.profiles, &directory::read_plan(cluster, &context.catalog()?)?)?;
+) -> anyhow::Result<BuildContext> {
+    let mut build = context.build()?;
+    let plan = cluster.map(|cluster| directory::read_plan(cluster, &context.catalog()?)).transpose()?;
+    match (&options.kubernetes, &plan) {
+        (Some(minor), _) if options.emulate => build.profiles.emulate_before(minor)?,
+        (Some(minor), _) => build.profiles.use_kubernetes(minor)?,
+        (None, Some(plan @ Plan { kubernetes_version: Some(version), .. })) => {
+            plan.check_buildable(&context.catalog()?)?;
+            build.profiles.use_kubernetes(&version.to_string())?;
+        }
+        (None, _) => {}
     }
+    plan.map_or(Ok(()), |plan| add_settings(&mut build.profiles, &plan))?;
     build.profiles.use_arch(arch)?;
-    cluster.map_or(Ok(()), |cluster| use_lock(build, cluster))
+    cluster.map_or(Ok(()), |cluster| use_lock(&mut build, cluster))?;
+    Ok(build)
 }
 
 pub fn use_lock(build: &mut BuildContext, cluster: &Path) -> anyhow::Result<()> {
@@ -270,4 +290,35 @@ pub fn table(sizes: &Sizes) -> String {
         column.set_cell_alignment(comfy_table::CellAlignment::Right);
     }
     table.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn builds_for_a_cluster_get_its_version_of_kubernetes() {
+        let directory = tempfile::tempdir().unwrap();
+        let text = format!("kubernetes-version = '1.37'\n{}", cluster::examples::DEMO);
+        std::fs::write(directory.path().join("cluster.toml"), text).unwrap();
+        let mut context =
+            <crate::Cli as clap::Parser>::parse_from(["slipway", "fetch", "--no-cache"]).context();
+        context.store = Some(directory.path().join("store"));
+        for (option, node) in [(None, "kubernetes-node-1.37"), (Some("1.36"), "kubernetes-node")] {
+            let options = KubernetesArgs { kubernetes: option.map(str::to_owned), emulate: false };
+            let build = prepare(Some(directory.path()), &options, Arch::X86_64, &context).unwrap();
+            assert!(build.profiles.roles["worker"].components.contains(&node.parse().unwrap()));
+        }
+    }
+
+    #[test]
+    fn options_must_lead_to_the_version_of_the_description() {
+        let text = format!("kubernetes-version = '1.36'\n{}", cluster::examples::DEMO);
+        let plan = cluster::examples::plan(&text).unwrap();
+        let fits = |minor: &str, emulate| {
+            KubernetesArgs { kubernetes: Some(minor.into()), emulate }.check(&plan).is_ok()
+        };
+        assert!(fits("1.36", false) && fits("1.37", true));
+        assert!(!fits("1.37", false) && !fits("1.36", true));
+    }
 }

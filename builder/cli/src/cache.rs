@@ -103,9 +103,7 @@ struct Fill {
 
 pub fn run(Args { verb: Verb::Fill(mut args) }: Args, context: &Context) -> Result<()> {
     let key = keys::load_signing_key(args.key.as_deref())?;
-    let mut build = context.build()?;
-    args.kubernetes.apply(&mut build.profiles)?;
-    build::add_cluster(&mut build, args.cluster.as_deref(), args.arch, context)?;
+    let build = build::prepare(args.cluster.as_deref(), &args.kubernetes, args.arch, context)?;
     if args.roles.is_empty() && args.components.is_empty() {
         args.roles = build.profiles.roles.keys().cloned().collect();
         if args.arch == Arch::X86_64 {

@@ -53,8 +53,10 @@ impl Context {
     /// The roles and add-ons of the profiles. Needs no store.
     pub fn catalog(&self) -> anyhow::Result<Catalog> {
         let Some(root) = self.checkout()? else { return Ok(Catalog::shipped()?) };
-        let Profiles { roles, addons, extensions, .. } = Profiles::load(&root)?;
-        Ok(Catalog { roles, addons, extensions })
+        let profiles = Profiles::load(&root)?;
+        let kubernetes_versions = profiles.kubernetes_versions();
+        let Profiles { roles, addons, extensions, .. } = profiles;
+        Ok(Catalog { roles, addons, extensions, kubernetes_versions })
     }
 
     /// The user's options for downloads.

@@ -36,8 +36,7 @@ pub struct Args {
 }
 
 pub fn run(args: Args, context: &Context) -> anyhow::Result<()> {
-    let mut build = context.build()?;
-    crate::build::add_cluster(&mut build, args.cluster.as_deref(), args.arch, context)?;
+    let build = crate::build::prepare(args.cluster.as_deref(), &Default::default(), args.arch, context)?;
     let profiles = &build.profiles;
     let mut written = None;
     let Summary { downloaded, bytes, from_store } = if let Some(path) = &args.input {

@@ -38,11 +38,9 @@ pub fn run(args: Args, context: &Context) -> Result<()> {
     };
     let (role, arch) = Arch::split(&role);
     let trusted = if args.trust_first { Vec::new() } else { keys::trusted(&args.trust_keys)? };
-    let mut build = context.build()?;
+    let mut build = build::prepare(args.cluster.as_deref(), &args.kubernetes, arch, context)?;
     // Programs from a cache would prove nothing about the sources.
     build.options.cache = images::cache::Policy::Never;
-    args.kubernetes.apply(&mut build.profiles)?;
-    build::add_cluster(&mut build, args.cluster.as_deref(), arch, context)?;
     images::verify::verify(&Arc::new(build), &file, role, trusted)?;
     if context.json {
         println!("{}", serde_json::json!({"event": "result", "identical": true}));

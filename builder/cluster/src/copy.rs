@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use images::profile::Catalog;
 use machine_config::Part;
+use machine_config::nesting;
 use toml::{Table, Value};
 
-use super::description::PlannedMachine;
+use super::description::{KubernetesVersion, PlannedMachine};
 use super::private_file::{self, Readers};
 use super::{Plan, create, directory, files, format0, git, node_api, passwords, text};
 
@@ -68,6 +69,8 @@ impl Described {
     /// with the recovery key.
     pub fn for_rehearsal(&self, left_out: &BTreeSet<String>, catalog: &Catalog) -> Result<Self> {
         let mut table: Table = self.text.parse().context("reading the description")?;
+        // The lab begins with the version that the machines run.
+        table.remove("kubernetes-version");
         for list in ["machine", "pool"] {
             let Some(Value::Array(entries)) = table.get_mut(list) else { continue };
             entries.retain(|entry| !name(entry).is_some_and(|name| left_out.contains(name)));
@@ -119,6 +122,13 @@ fn name(entry: &Value) -> Option<&str> {
 /// The directory with the description that the machines have.
 pub fn deployed_path(cluster: &Path) -> PathBuf {
     cluster.join(if git::is_encrypted(cluster) { git::APPLIED } else { DEPLOYED })
+}
+
+/// The `kubernetes-version` of the last applied description.
+pub fn deployed_version(cluster: &Path) -> Option<KubernetesVersion> {
+    let mut table =
+        nesting::from_str(&text::read(&deployed_path(cluster).join(directory::PLAN)).ok()?).ok()?;
+    KubernetesVersion::try_from(Table::remove(&mut table, "kubernetes-version")?).ok()
 }
 
 /// Notes the description that the machines have now.

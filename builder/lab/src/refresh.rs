@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use cluster::keys;
 use image_format::Digest;
+use images::build::BuildContext;
 use images::emit::Signatures;
 use images::make::{Order, make};
 use lab::Labs;
@@ -21,6 +22,7 @@ const MAKING: &str = "making images for the lab";
 pub struct Refresh<'a> {
     out: &'a Path,
     inputs: Digest,
+    kubernetes: Option<String>,
     roles: Vec<String>,
     /// A running lab reads these images again whenever a machine reboots.
     is_in_use: bool,
@@ -28,14 +30,22 @@ pub struct Refresh<'a> {
 
 impl<'a> Refresh<'a> {
     /// Finds what a lab with these roles needs, and names the images that stay although they may be old.
-    pub fn plan(out: &'a Path, roles: BTreeSet<String>, labs: &Labs, context: &dyn Context) -> Result<Self> {
+    pub fn plan(
+        out: &'a Path,
+        roles: BTreeSet<String>,
+        kubernetes: Option<String>,
+        labs: &Labs,
+        context: &dyn Context,
+    ) -> Result<Self> {
         let mut is_in_use = false;
         for lab in labs.list()?.iter().filter(|lab| lab.running) {
             let record = UpRecord::find(&labs.dir(&lab.name))?;
             is_in_use |= record.is_some_and(|record| is_same_directory(&record.images, out));
         }
         let inputs = context.inputs()?;
-        let mut refresh = Self { out, inputs, roles: Vec::new(), is_in_use };
+        let inputs =
+            kubernetes.as_ref().map_or(inputs, |minor| Digest::of(format!("{inputs} {minor}").as_bytes()));
+        let mut refresh = Self { out, inputs, kubernetes, roles: Vec::new(), is_in_use };
         for role in roles {
             let why = match freshness::state(out, &freshness::index(&role), &inputs) {
                 State::Current => continue,
@@ -56,13 +66,19 @@ impl<'a> Refresh<'a> {
     /// Fails with the obstacles of this computer, for a lab under QEMU.
     pub fn check(&self, context: &dyn Context) -> Result<()> {
         let Some(order) = self.order(false)? else { return Ok(()) };
-        order.prepare(&context.build()?).map(drop).context(MAKING)
+        order.prepare(&self.build(context)?).map(drop).context(MAKING)
     }
 
     pub fn make(&self, is_uml: bool, context: &dyn Context) -> Result<()> {
         let Some(order) = self.order(is_uml)? else { return Ok(()) };
-        make(&Arc::new(context.build()?), &order, &|_| ()).context(MAKING)?;
+        make(&Arc::new(self.build(context)?), &order, &|_| ()).context(MAKING)?;
         freshness::record(&order, &self.inputs)
+    }
+
+    fn build(&self, context: &dyn Context) -> Result<BuildContext> {
+        let mut build = context.build()?;
+        self.kubernetes.iter().try_for_each(|minor| build.profiles.use_kubernetes(minor))?;
+        Ok(build)
     }
 
     fn needs(&self, file: &Path) -> bool {

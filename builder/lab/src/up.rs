@@ -1,6 +1,6 @@
 //! Boots a cluster and waits until its nodes are Ready.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -339,7 +339,8 @@ fn prepare(
     let builds = args.images.is_none() && images.ends_with(OUT) && !args.hardware.needs_media();
     let roles =
         args.machines(plan).filter(|it| it.arch == Arch::X86_64).map(|it| it.role.to_string()).collect();
-    let refresh = builds.then(|| Refresh::plan(images, roles, labs, context)).transpose()?;
+    let minor = plan.kubernetes_version.map(|version| version.to_string());
+    let refresh = builds.then(|| Refresh::plan(images, roles, minor, labs, context)).transpose()?;
     // QEMU can be the first download.
     if let Some(refresh) = refresh.as_ref().filter(|_| !driver::is_surely_uml(kind)) {
         refresh.check(context)?;
@@ -348,6 +349,13 @@ fn prepare(
     let driver = driver::choose(kind, qemu, images.join(freshness::UML_KERNEL.1).exists(), context)?;
     if let Some(refresh) = refresh {
         refresh.make(matches!(driver, DriverSpec::Uml {}) || !args.uml.is_empty(), context)?;
+    }
+    for image in BTreeSet::from_iter(args.machines(plan).map(|it| it.arch.qualify(&it.role))) {
+        match plan.check_image(&images.join(image)) {
+            // Users may choose older images to practise the upgrade.
+            Err(error) if args.images.is_some() => tracing::warn!("{error:#}"),
+            outcome => outcome?,
+        }
     }
     Ok(driver)
 }

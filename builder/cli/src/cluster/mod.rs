@@ -185,6 +185,7 @@ fn new(args: New, context: &Context) -> Result<()> {
     let mut plan = Plan::parse(&text, &context.catalog()?)
         .map_err(|error| anyhow!("{}", error.in_file(&args.plan)))
         .context("checking the cluster's description")?;
+    plan.check_buildable(&context.catalog()?)?;
     files::read(args.plan.parent().unwrap_or(Path::new("")), &mut plan)?;
     plan.hints().iter().for_each(|hint| context.progress.note(hint));
     if args.dry_run {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
+use cluster::directory::read_plan;
 use fleet::node::{ApiRequest, Machine};
 use fleet::rollout::upgrade::MachineUpgrade;
 use fleet::rollout::window::Window;
@@ -55,6 +56,12 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
         tracing::warn!("--parallel has no effect without --all: the named machines upgrade one at a time");
     }
     let bundles = args.bundles.iter().map(|path| Bundle::open(path)).collect::<Result<Vec<_>>>()?;
+    // Some operators have only credentials.
+    if let Ok(plan) = args.target.reading().directory().and_then(|it| read_plan(&it, &context.catalog()?)) {
+        for (path, bundle) in args.bundles.iter().zip(&bundles) {
+            plan.check_version(path, bundle.header().kubernetes.as_deref())?;
+        }
+    }
     if args.target.is_all() {
         ensure!(
             args.force.guard() == Guard::Quorum,

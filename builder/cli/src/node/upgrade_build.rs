@@ -57,11 +57,13 @@ impl BuildArgs {
         context: &Context,
     ) -> Result<Vec<Bundle>> {
         let plan = directory::read_plan(cluster, &context.catalog()?)?;
+        plan.check_buildable(&context.catalog()?)?;
+        let minor = plan.upgrade_version(minor)?.map(|version| version.to_string());
         let signer = Some(Arc::new(keys::load_signing_key(self.key.as_deref())?));
         let mut bundles = Vec::new();
         for (arch, roles) in build::roles_of(&plan) {
             let order = Order { signer: signer.clone(), ..order(roles, Medium::Update, &self.out)? };
-            let mut build = prepare(&plan, minor, arch, context)?;
+            let mut build = prepare(&plan, minor.as_deref(), arch, context)?;
             build::use_lock(&mut build, cluster)?;
             freshness::forget(&order)?;
             make(&Arc::new(build), &order, &|_| ())?;
@@ -156,7 +158,8 @@ fn order(roles: Vec<String>, medium: Medium, out: &Path) -> Result<Order> {
 /// With the cluster's settings, and this minor version of Kubernetes.
 fn prepare(plan: &Plan, minor: Option<&str>, arch: Arch, context: &Context) -> Result<BuildContext> {
     let mut build = context.build()?;
-    if let Some(minor) = minor {
+    let named = plan.kubernetes_version.map(|version| version.to_string());
+    if let Some(minor) = minor.or(named.as_deref()) {
         build.profiles.use_kubernetes(minor)?;
     }
     build::add_settings(&mut build.profiles, plan)?;

@@ -5,6 +5,7 @@ mod running;
 mod screen;
 mod state;
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, IsTerminal, stdin, stdout};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -72,6 +73,12 @@ pub fn run(args: &Args, context: &Context) -> Result<()> {
     }
     for problem in problems(&settings.machines, &settings.images) {
         context.progress.note(&problem);
+    }
+    for role in BTreeSet::from_iter(settings.machines.0.iter().map(|machine| &machine.role)) {
+        // Not an error: a machine may need the old version while an upgrade is pending.
+        if let Err(error) = plan.check_image(&settings.images.join(role)) {
+            context.progress.note(&format!("{error:#}"));
+        }
     }
     let state = State::new(plan.name.as_str(), &settings.machines);
     // Connections to machines block nothing else, and the work is small: one thread is enough.

@@ -125,3 +125,28 @@ fn options_without_an_effect_on_named_machines_cause_a_warning() {
         has(&office.exits(1, &format!("slipway {command}")), "has no effect");
     }
 }
+
+#[test]
+fn the_description_names_the_version_of_kubernetes() {
+    let office = Office::new();
+    let set =
+        |value: &str| office.write("prod/cluster.toml", &SINGLE.replace("[kubernetes]", "[kubernetes]\nversion = '1.37'"));
+    let (new, apply) =
+        ("slipway cluster new prod/cluster.toml --output other", "slipway cluster apply prod --dry-run");
+    for value in ["1.37", "'1.37.2'", "'latest'"] {
+        set(value);
+        has(&office.exits(1, new), "expected a minor version in quotes");
+    }
+    set("'1.99'");
+    for command in
+        [new, apply, "slipway build --cluster prod --offline", "slipway fetch --cluster prod --offline"]
+    {
+        has(&office.exits(1, command), "is 1.99, but this slipway can only build 1.36 and 1.37");
+    }
+    set("'1.37'");
+    has(&office.exits(1, "slipway build --cluster prod --kubernetes 1.36 --offline"), "conflicts with");
+    has(&office.run(apply), "1.37, which takes effect with slipway upgrade --all --build");
+    has(&office.run(&format!("{new}; slipway cluster apply other --dry-run")), "has no changes");
+    office.write("prod/cluster.toml", &SINGLE.replace("[kubernetes]", "[kubernetes]\nversion = '1.37'"));
+    has(&office.exits(1, apply), "set `kubernetes-version`");
+}

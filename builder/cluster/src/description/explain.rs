@@ -32,6 +32,9 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
     let message = error.message();
     let value = error.span().and_then(|at| text.get(at)).unwrap_or_default();
     if let Some(key) = quoted(message, "unknown field `") {
+        if key == "version" {
+            return "unknown field `version`: for Kubernetes, set `kubernetes-version` at the top of the file".to_owned();
+        }
         // `[flags.etcd]` and the `gateway` of an extra network are not in the wrong place: they do not exist.
         let is_meant_here = (key == "etcd" && message.contains("`containerd`"))
             || (key == "gateway" && message.contains("`carries`"));

@@ -34,6 +34,11 @@ pub(super) struct Description {
     /// The cluster's name: 1 to 63 of a-z, 0-9 and `-`. It cannot change.
     #[schemars(example = &"prod")]
     pub(super) name: ClusterName,
+    /// The minor version of Kubernetes in all images that are built for this cluster. After changing it, run
+    /// `slipway upgrade --all --build`: see [upgrades.md](upgrades.md). Default: the version that the Nodes run for
+    /// `slipway upgrade --build`, and Slipway's default version for other builds.
+    #[schemars(with = "Option<String>", example = &"1.37")]
+    pub(super) kubernetes_version: Option<super::KubernetesVersion>,
     /// Where clients reach the Kubernetes API. Default: the only load balancer, or else the only control plane. Clusters
     /// with several of them need `virtual-address`, or a load balancer of your own. `endpoint = "api.example"` is short for `host`.
     pub(super) endpoint: Option<WrittenEndpoint>,

@@ -11,6 +11,7 @@ mod families;
 mod files;
 mod format;
 mod forms;
+mod kubernetes_version;
 mod pools;
 mod programs;
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub(super) use checks::is_whole;
 pub use diagnostics::{Issue, PlanError};
 pub use files::Files;
 pub use format::{Etcd, Lifetimes, Network, PlannedAddressing, PlannedMachine};
+pub use kubernetes_version::KubernetesVersion;
 pub use pools::PlannedPool;
 
 use images::profile::Catalog;
@@ -58,6 +60,7 @@ pub struct Plan {
     pub lifetimes: Lifetimes,
     pub etcd: Etcd,
     pub kubernetes: Kubernetes,
+    pub kubernetes_version: Option<KubernetesVersion>,
     /// The add-ons that are on, with their settings.
     pub addons: BTreeMap<String, toml::Table>,
     /// Read by [`super::files::read`].
@@ -114,6 +117,7 @@ impl Plan {
             lifetimes,
             etcd,
             kubernetes,
+            kubernetes_version,
             addons: _,
             flags: _,
             config: _,
@@ -137,6 +141,7 @@ impl Plan {
             lifetimes,
             etcd,
             kubernetes,
+            kubernetes_version,
             addons,
             files,
             extensions,

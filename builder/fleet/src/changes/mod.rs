@@ -157,6 +157,7 @@ impl<'a> Cluster<'a> {
         if let Some(name) = moved(&self.plan, &self.current).first() {
             bail!("{name} cannot change its address by apply: use slipway cluster move");
         }
+        self.plan.check_buildable(self.around.catalog)?;
         self.resets_removed = resets_removed;
         self.secrets.complete(&self.plan)?;
         self.warn_of_passwords()?;

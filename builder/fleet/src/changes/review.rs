@@ -49,6 +49,14 @@ impl Review {
                 changes.entry(change.clone()).or_default().push(machine.name);
             }
         }
+        if let Some(version) = plan.kubernetes_version
+            && copy::deployed_version(directory) != Some(version)
+        {
+            let change = format!(
+                "kubernetes-version: {version}, which takes effect with slipway upgrade --all --build"
+            );
+            changes.insert(change, plan.recipients().filter(|it| it.is_node()).map(|it| it.name).collect());
+        }
         let (staying, removed): (Vec<_>, Vec<_>) = current.keys().cloned().partition(|name| plan.has(name));
         if !removed.is_empty() {
             let change = match resets_removed {
@@ -64,6 +72,7 @@ impl Review {
     pub fn without_secrets(directory: &Path, catalog: &Catalog, resets_removed: bool) -> Result<Self> {
         let before = directory::read_plan(&directory.join(git::APPLIED), catalog)?;
         let (mut plan, now) = (directory::read_plan(directory, catalog)?, Timestamp::now());
+        plan.check_buildable(catalog)?;
         passwords::hide(&mut plan);
         let mut secrets = Secrets::generate(&before, now)?;
         let current = issue::configs(&before, &secrets, 1, now)?;

@@ -76,8 +76,11 @@ pub fn description(real: &Plan) -> Result<String> {
     let [etcd, api] = [11, 12].map(|n| subnets.map(|subnet| nth_address(subnet, n)).joined());
     let gateway = nth_address(subnets.first, 1);
     let [machines, pods, services] = [subnets, pods, services].map(Dual::joined);
+    let version =
+        real.kubernetes_version.map(|it| format!("kubernetes-version = '{it}'")).unwrap_or_default();
     Ok(format!(
         r#"name = "etcd-verify"
+{version}
 etcd = {{ quota = "8 GiB" }}
 machine = [
     {{ name = "verify-etcd", role = "etcd", address = "{etcd}" }},
@@ -166,5 +169,12 @@ mod tests {
         let lab = examples::plan(&description(&real).unwrap()).unwrap();
         assert_eq!(lab.network.machines.joined(), "192.168.77.0/24");
         assert_eq!(lab.network.services, real.network.services);
+    }
+
+    #[test]
+    fn the_lab_has_the_kubernetes_version_of_the_cluster() {
+        let real = examples::plan(&format!("kubernetes-version = '1.37'\n{}", examples::DEMO)).unwrap();
+        let lab = examples::plan(&description(&real).unwrap()).unwrap();
+        assert_eq!(lab.kubernetes_version.unwrap().to_string(), "1.37");
     }
 }

@@ -6,6 +6,8 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{Component, ComponentName, ProfileError, Profiles, Source, listed, read};
 
+/// For commands that run without profiles.
+pub(super) const SHIPPED: [&str; 2] = ["1.36", "1.37"];
 const SERVER: &str = "kubernetes-server";
 const SERVERS: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 /// Of the second binary in an image that emulates.
@@ -52,6 +54,13 @@ fn fill_in_version(component: &mut Component) {
 }
 
 impl Profiles {
+    /// The minor versions of Kubernetes that can be built, such as `1.37`.
+    #[must_use]
+    pub fn kubernetes_versions(&self) -> Vec<String> {
+        let servers = self.components.values().filter(|it| it.name.as_str().starts_with(SERVER));
+        servers.filter_map(|it| Some(it.version.as_deref()?.rsplit_once('.')?.0.to_owned())).collect()
+    }
+
     /// Puts a minor version of Kubernetes, such as `1.37`, into all roles.
     pub fn use_kubernetes(&mut self, minor: &str) -> Result<()> {
         let Self { components, roles, .. } = self;
@@ -154,5 +163,10 @@ mod tests {
             let [(_, go_mod), _] = component.go_files().unwrap();
             assert!(read(&go_mod).unwrap().contains(&format!("\tk8s.io/kubernetes v{version}\n")));
         }
+    }
+
+    #[test]
+    fn the_shipped_versions_are_those_of_the_profiles() {
+        assert_eq!(profiles().kubernetes_versions(), SHIPPED);
     }
 }

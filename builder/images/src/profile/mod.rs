@@ -49,12 +49,18 @@ pub struct Catalog {
     pub roles: Roles,
     pub addons: Addons,
     pub extensions: Extensions,
+    pub kubernetes_versions: Vec<String>,
 }
 
 impl Catalog {
     /// Returns the catalog of this repository, for commands that run elsewhere.
     pub fn shipped() -> Result<Self, ProfileError> {
-        Ok(Self { roles: role::shipped()?, addons: addon::shipped()?, extensions: extension::shipped()? })
+        Ok(Self {
+            roles: role::shipped()?,
+            addons: addon::shipped()?,
+            extensions: extension::shipped()?,
+            kubernetes_versions: kubernetes::SHIPPED.map(str::to_owned).into(),
+        })
     }
 }
 

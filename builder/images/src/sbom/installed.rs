@@ -53,6 +53,13 @@ struct Package {
 }
 
 impl Document {
+    /// The version of Kubernetes that the image behaves as. Servers that emulate it are newer.
+    #[must_use]
+    pub fn kubernetes(&self) -> Option<&str> {
+        let components = self.packages.iter().filter(|it| it.id.starts_with("SPDXRef-component-"));
+        components.filter(|it| it.name.starts_with("kubernetes-")).map(|it| it.version_info.as_str()).min()
+    }
+
     pub fn installed(&self) -> Result<BTreeSet<Installed>> {
         let debian = self.packages.iter().find(|package| package.id == DEBIAN);
         let debian =
