@@ -30,7 +30,7 @@ fn main() -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn boot_loader(_disk: &Path, _directory: &Path) -> Result<Selected, String> {
+fn boot_loader(_disk: &Path, _directory: &Path) -> Result<Selected, Box<dyn std::error::Error>> {
     Ok(Selected { entry: "test".into(), initramfs: "/dev/null".into(), cmdline: String::new() })
 }
 

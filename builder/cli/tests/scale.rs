@@ -339,7 +339,10 @@ fn a_label_reaches_300_machines_over_a_bounded_number_of_connections() {
     let applied = started.elapsed();
     let outcomes = outcomes.take();
     assert_eq!(outcomes.len(), WORKERS + 8);
-    assert!(outcomes.values().all(|outcome| *outcome == Ok("uses config 2".to_owned())), "{outcomes:?}");
+    assert!(
+        outcomes.values().all(|outcome| matches!(outcome, Ok(text) if text == "uses config 2")),
+        "{outcomes:?}"
+    );
     let most = connections.most.load(Ordering::Relaxed);
     // Some may still be closing.
     assert!(most < 300, "{most} connections");

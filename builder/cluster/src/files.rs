@@ -39,7 +39,7 @@ pub fn read(directory: &Path, plan: &mut Plan) -> Result<()> {
 }
 
 fn document(text: &str) -> Result<Value> {
-    let mut documents = images::objects::documents(text).map_err(|error| anyhow!(error))?;
+    let mut documents = images::objects::documents(text)?;
     documents.retain(|document| !document.is_null());
     ensure!(documents.len() == 1, "the file has {} documents instead of one", documents.len());
     Ok(documents.remove(0))

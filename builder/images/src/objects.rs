@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::{Result, anyhow, bail};
 use serde_json::{Map, Value};
 use serde_saphyr::DuplicateKeyPolicy;
 
@@ -10,7 +11,7 @@ const OF_THE_SERVER: [&str; 6] =
     ["creationTimestamp", "generation", "managedFields", "resourceVersion", "selfLink", "uid"];
 
 /// Returns the objects of all documents in their order. The error is a text for the operator, with the line.
-pub fn parse(text: &str) -> Result<Vec<Value>, String> {
+pub fn parse(text: &str) -> Result<Vec<Value>> {
     let mut objects = Vec::new();
     for document in documents(text)? {
         add(document, &mut objects)?;
@@ -19,30 +20,30 @@ pub fn parse(text: &str) -> Result<Vec<Value>, String> {
 }
 
 /// Returns the documents as they are.
-pub fn documents(text: &str) -> Result<Vec<Value>, String> {
+pub fn documents(text: &str) -> Result<Vec<Value>> {
     // YAML 1.1, as in Kubernetes: `0644` is a number in octal notation, and `yes` is true.
     let options = serde_saphyr::options! {
         legacy_octal_numbers: true,
         duplicate_keys: DuplicateKeyPolicy::LastWins,
         with_snippet: false,
     };
-    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| error.to_string())
+    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| anyhow!("{error}"))
 }
 
-fn add(mut object: Value, objects: &mut Vec<Value>) -> Result<(), String> {
+fn add(mut object: Value, objects: &mut Vec<Value>) -> Result<()> {
     if object.is_null() {
         return Ok(());
     }
     let text = |object: &Value, field| object.pointer(field).and_then(Value::as_str).map(str::to_owned);
     let kind = text(&object, "/kind").filter(|kind| !kind.is_empty());
     let (Some(kind), Some(_)) = (kind, text(&object, "/apiVersion")) else {
-        return Err(format!("object {} has no `apiVersion` or `kind`", objects.len() + 1));
+        bail!("object {} has no `apiVersion` or `kind`", objects.len() + 1);
     };
     if let (true, Some(Value::Array(items))) = (kind.ends_with("List"), object.get_mut("items")) {
         return std::mem::take(items).into_iter().try_for_each(|item| add(item, objects));
     }
     if text(&object, "/metadata/name").is_none_or(|name| name.is_empty()) {
-        return Err(format!("object {}, a {kind}, has no `metadata.name`", objects.len() + 1));
+        bail!("object {}, a {kind}, has no `metadata.name`", objects.len() + 1);
     }
     if let Some(object) = object.as_object_mut() {
         object.remove("status");
@@ -51,7 +52,7 @@ fn add(mut object: Value, objects: &mut Vec<Value>) -> Result<(), String> {
         remove_fields_of_the_server(metadata);
     }
     remove_repeated_variables(&mut object)
-        .map_err(|why| format!("object {}, a {kind}, {why}", objects.len() + 1))?;
+        .map_err(|why| anyhow!("object {}, a {kind}, {why}", objects.len() + 1))?;
     objects.push(object);
     Ok(())
 }
@@ -61,7 +62,7 @@ fn remove_fields_of_the_server(metadata: &mut Map<String, Value>) {
 }
 
 /// Keeps the last of a container's variables with one name, which is the one that counts. Server-side apply refuses two.
-fn remove_repeated_variables(value: &mut Value) -> Result<(), String> {
+fn remove_repeated_variables(value: &mut Value) -> Result<()> {
     let Value::Object(fields) = value else { return Ok(()) };
     for (key, field) in fields {
         match (key.as_str(), field) {
@@ -76,15 +77,13 @@ fn remove_repeated_variables(value: &mut Value) -> Result<(), String> {
     Ok(())
 }
 
-fn keep_last(variables: &mut Vec<Value>) -> Result<(), String> {
+fn keep_last(variables: &mut Vec<Value>) -> Result<()> {
     let (mut later, mut referred) = (BTreeSet::new(), BTreeSet::new());
     let mut kept = Vec::new();
     for variable in std::mem::take(variables).into_iter().rev() {
         if let Some(name) = variable["name"].as_str() {
             if referred.remove(name) && later.contains(name) {
-                return Err(format!(
-                    "sets {name} twice in `env`, and uses the first value: rename the first one"
-                ));
+                bail!("sets {name} twice in `env`, and uses the first value: rename the first one");
             }
             if !later.insert(name.to_owned()) {
                 continue;
@@ -152,15 +151,16 @@ items:
         assert_eq!(objects[0]["metadata"]["name"], "b");
         let env = json!([{ "name": "A", "value": "z" }, { "name": "B", "value": "$(A)" }]);
         assert_eq!(objects[0]["spec"]["template"]["containers"][0]["env"], env);
-        let error = pod("[{name: PATH, value: a}, {name: PATH, value: '$(PATH):b'}]").unwrap_err();
+        let error =
+            pod("[{name: PATH, value: a}, {name: PATH, value: '$(PATH):b'}]").unwrap_err().to_string();
         assert!(error.starts_with("object 1, a Job, sets PATH twice"), "{error}");
     }
 
     #[test]
     fn errors_name_the_place() {
-        let huge = parse("a: 1\nhash: 1e400\n").unwrap_err();
+        let huge = parse("a: 1\nhash: 1e400\n").unwrap_err().to_string();
         assert!(huge.contains("1e400") && huge.contains("line 2"), "{huge}");
-        let error = |text: &str| parse(text).unwrap_err();
+        let error = |text: &str| parse(text).unwrap_err().to_string();
         assert!(error("a: 1\n b: 2\n").contains("line 2"), "{}", error("a: 1\n b: 2\n"));
         assert_eq!(error("a: 1"), "object 1 has no `apiVersion` or `kind`");
         let nameless = "apiVersion: v1\nkind: Pod\nmetadata: {generateName: a-}\n";

@@ -83,11 +83,11 @@ fn sizes(path: &Path) -> std::io::Result<u64> {
 /// The part of the kubelet's `stats/summary` that matters here.
 #[derive(Deserialize)]
 struct Summary {
-    node: Node,
+    node: NodeStats,
 }
 
 #[derive(Deserialize)]
-struct Node {
+struct NodeStats {
     runtime: Runtime,
 }
 

@@ -16,8 +16,8 @@ use lab::Selected;
 const INITRAMFS: &str = "initramfs";
 
 /// The lab's [`lab::BootLoader`].
-pub fn select(disk: &Path, directory: &Path) -> Result<Selected, String> {
-    boot(disk, &directory.join(INITRAMFS)).map_err(|error| format!("{error:#}"))
+pub fn select(disk: &Path, directory: &Path) -> Result<Selected, Box<dyn std::error::Error>> {
+    boot(disk, &directory.join(INITRAMFS)).map_err(Into::into)
 }
 
 /// Selects an entry, counts the boot, and writes the entry's initramfs to a file.
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_disk_without_an_entry_does_not_boot() {
         let disk = disk(&[("EFI/Linux/README", b"")]);
-        let error = select(&disk.path().join("disk"), disk.path()).unwrap_err();
+        let error = select(&disk.path().join("disk"), disk.path()).unwrap_err().to_string();
         assert_eq!(error, "EFI/Linux has no boot entry");
     }
 }

@@ -12,4 +12,4 @@ pub struct Selected {
 }
 
 /// Called at each start of a machine, with its first disk and an empty directory for files. Returns an error message.
-pub type BootLoader = fn(disk: &Path, directory: &Path) -> Result<Selected, String>;
+pub type BootLoader = fn(disk: &Path, directory: &Path) -> Result<Selected, Box<dyn std::error::Error>>;

@@ -42,8 +42,9 @@ impl Driver for Uml {
             Boot::Disk { kernel, cmdline } => {
                 let disk = spec.disks.first().map(|disk| place.disk(disk));
                 let disk = disk.ok_or_else(|| Error::Other("no disk to boot from".to_owned()))?;
-                let selected = (self.boot_loader)(&disk, &place.scratch())
-                    .map_err(|why| Error::Other(format!("booting from {}: {why}", disk.display())))?;
+                let selected = (self.boot_loader)(&disk, &place.scratch()).map_err(|why| {
+                    Error::Other(format!("booting from {}: {}", disk.display(), crate::error::chain(&*why)))
+                })?;
                 let cmdline = format!("{} {cmdline}", selected.cmdline);
                 (kernel, selected.initramfs, cmdline, Some(selected.entry))
             }
@@ -107,12 +108,13 @@ fn request(text: &str) -> Option<Vec<u8>> {
 }
 
 /// The text of a reply. Errors are text, too.
-fn reply(bytes: &[u8]) -> Result<String, String> {
-    let (error, rest) = bytes.split_first_chunk::<4>().ok_or("a reply that is too short")?;
+fn reply(bytes: &[u8]) -> Result<String> {
+    let (error, rest) =
+        bytes.split_first_chunk::<4>().ok_or_else(|| Error::Other("a reply that is too short".to_owned()))?;
     let text = rest.get(8..).unwrap_or_default();
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     let text = String::from_utf8_lossy(text).trim().to_owned();
-    if u32::from_ne_bytes(*error) == 0 { Ok(text) } else { Err(text) }
+    if u32::from_ne_bytes(*error) == 0 { Ok(text) } else { Err(Error::Other(text)) }
 }
 
 /// Sends one command to a machine's management console.
@@ -133,7 +135,7 @@ async fn command(place: &Place, text: &str) -> Result<String> {
         Err(_elapsed) => Err(Error::Other(format!("{} does not answer", console.display()))),
         Ok(received) => {
             let length = received.doing(on("reading from", &console))?;
-            reply(buffer.get(..length).unwrap_or_default()).map_err(Error::Other)
+            reply(buffer.get(..length).unwrap_or_default())
         }
     }
 }
@@ -225,9 +227,9 @@ mod tests {
     fn a_reply_of_the_management_console_is_a_text_or_an_error() {
         let mut bytes = [0u32.to_ne_bytes(), 0u32.to_ne_bytes(), 3u32.to_ne_bytes()].concat();
         bytes.extend(b"ok\n\0");
-        assert_eq!(reply(&bytes), Ok("ok".to_owned()));
+        assert_eq!(reply(&bytes).unwrap(), "ok");
         bytes[0] = 1;
-        assert_eq!(reply(&bytes), Err("ok".to_owned()));
+        assert_eq!(reply(&bytes).unwrap_err().to_string(), "ok");
         assert!(reply(b"x").is_err());
     }
 }

@@ -75,7 +75,7 @@ async fn answer(request: Request, lab: &Lab) -> Reply {
         Request::Machine { machine, order, timeout_ms } => {
             let found = match lab.machine(&machine) {
                 Ok(found) => found,
-                Err(why) => return Reply::Refused(why),
+                Err(why) => return reply(Err(why)),
             };
             let timeout = timeout_ms.map_or(SHUTDOWN_TIMEOUT, Duration::from_millis);
             found.send(match order {
@@ -110,8 +110,8 @@ async fn forward(target: SocketAddr, lab: &Lab) -> Result<SocketAddr> {
     Ok(host)
 }
 
-fn reply(outcome: Result<(), String>) -> Reply {
-    outcome.map_or_else(Reply::Refused, |()| Reply::Done)
+fn reply(outcome: Result<()>) -> Reply {
+    outcome.map_or_else(|error| Reply::Refused(crate::error::chain(&error)), |()| Reply::Done)
 }
 
 fn status(lab: &Lab) -> LabStatus {

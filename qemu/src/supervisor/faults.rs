@@ -4,20 +4,20 @@ use std::collections::HashSet;
 
 use super::Lab;
 use crate::Fault;
-use crate::error::chain;
+use crate::error::{Error, Result};
 use crate::machine::Machine;
 
-pub(super) async fn add(lab: &Lab, name: &str, fault: Fault) -> Result<(), String> {
+pub(super) async fn add(lab: &Lab, name: &str, fault: Fault) -> Result<()> {
     let machine = lab.machine(name)?;
     match fault {
         Fault::Pause | Fault::DiskErrors | Fault::DiskDelay { .. } => {
-            machine.add_fault(fault).await.map_err(|error| chain(&error))?;
+            machine.add_fault(fault).await?;
         }
         Fault::Unplug { cable } => {
             if !lab.switch.set_carrier(name, cable, false) {
-                return Err(format!("{name} has no cable {cable}: they are counted from 0"));
+                return Err(Error::Other(format!("{name} has no cable {cable}: they are counted from 0")));
             }
-            machine.set_carrier(cable, false).await.map_err(|error| chain(&error))?;
+            machine.set_carrier(cable, false).await?;
         }
         Fault::Cut | Fault::Delay { .. } | Fault::Loss { .. } | Fault::Clock { .. } => {
             lab.switch.add_fault(name, fault);
@@ -27,12 +27,12 @@ pub(super) async fn add(lab: &Lab, name: &str, fault: Fault) -> Result<(), Strin
     Ok(())
 }
 
-pub(super) fn partition(lab: &Lab, groups: Vec<Vec<String>>) -> Result<(), String> {
+pub(super) fn partition(lab: &Lab, groups: Vec<Vec<String>>) -> Result<()> {
     let mut seen = HashSet::new();
     for name in groups.iter().flatten() {
         lab.machine(name)?;
         if !seen.insert(name) {
-            return Err(format!("{name} is in two groups"));
+            return Err(Error::Other(format!("{name} is in two groups")));
         }
     }
     lab.switch.partition(&groups);
@@ -40,7 +40,7 @@ pub(super) fn partition(lab: &Lab, groups: Vec<Vec<String>>) -> Result<(), Strin
     Ok(())
 }
 
-pub(super) async fn clear(lab: &Lab, name: Option<&str>) -> Result<(), String> {
+pub(super) async fn clear(lab: &Lab, name: Option<&str>) -> Result<()> {
     let machines = match name {
         Some(name) => vec![lab.machine(name)?],
         None => {
@@ -53,11 +53,11 @@ pub(super) async fn clear(lab: &Lab, name: Option<&str>) -> Result<(), String> {
             continue;
         }
         lab.switch.clear_faults(&machine.name());
-        machine.clear_faults().await.map_err(|error| chain(&error))?;
+        machine.clear_faults().await?;
         for fault in lab.switch.faults(&machine.name()) {
             if let Fault::Unplug { cable } = fault {
                 lab.switch.set_carrier(&machine.name(), cable, true);
-                machine.set_carrier(cable, true).await.map_err(|error| chain(&error))?;
+                machine.set_carrier(cable, true).await?;
             }
         }
         machine.note("faults cleared");

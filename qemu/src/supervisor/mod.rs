@@ -65,21 +65,22 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    fn replace_disks(&self, name: &str) -> Result<(), String> {
+    fn replace_disks(&self, name: &str) -> Result<()> {
         let is_off = self.machine(name)?.is_off();
         let spare = self.spares.iter().find(|(spec, _)| is_off && spec.name == name);
-        let (spec, place) = spare.ok_or_else(|| format!("{name} is no spare machine that is off"))?;
+        let (spec, place) =
+            spare.ok_or_else(|| Error::Other(format!("{name} is no spare machine that is off")))?;
         let paths =
             spec.disks.iter().filter(|disk| disk.create.is_some()).map(|disk| place.kept.join(&disk.path));
         let removed = paths
             .filter(|path| path.exists())
             .try_for_each(|path| fs::remove_file(&path).doing(on("removing", &path)));
-        removed.and_then(|()| self.driver.prepare(spec, place)).map_err(|error| error.to_string())
+        removed.and_then(|()| self.driver.prepare(spec, place))
     }
 
-    fn machine(&self, name: &str) -> Result<&Machine, String> {
+    fn machine(&self, name: &str) -> Result<&Machine> {
         let found = self.machines.iter().find(|machine| machine.name() == name);
-        found.ok_or_else(|| format!("lab {} has no machine named {name}", self.spec.name))
+        found.ok_or_else(|| Error::Other(format!("lab {} has no machine named {name}", self.spec.name)))
     }
 }
 

@@ -154,7 +154,10 @@ fn change_at(
     run: impl AsyncFnOnce(&mut Cluster<'_>) -> Result<()>,
 ) -> Result<()> {
     let outcomes = RefCell::new(Vec::new());
-    let report = |machine: &str, outcome: Result<String, String>| match (outcome, context.json) {
+    let report = |machine: &str, outcome: Result<String>| match (
+        outcome.map_err(|error| format!("{error:#}")),
+        context.json,
+    ) {
         (Ok(text), true) => outcomes.borrow_mut().push(json!({ "machine": machine, "outcome": text })),
         (Err(text), true) => outcomes.borrow_mut().push(json!({ "machine": machine, "error": text })),
         (Ok(text) | Err(text), false) => println!("{machine}: {text}"),

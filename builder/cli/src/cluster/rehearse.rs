@@ -61,7 +61,8 @@ impl Args {
 }
 
 fn apply(lab: &Path, site: &Site, key: Option<&Path>, resets: bool, context: &Context) -> Result<()> {
-    let report = |machine: &str, (Ok(text) | Err(text)): Result<String, String>| {
+    let report = |machine: &str, outcome: Result<String>| {
+        let text = outcome.unwrap_or_else(|error| format!("{error:#}"));
         context.progress.note(&format!("lab rehearsal: {machine}: {text}"));
     };
     let (catalog, operator, progress) = (&context.catalog()?, &operator()?, &context.progress);

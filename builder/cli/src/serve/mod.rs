@@ -210,7 +210,7 @@ fn execute(command: &Command, server: &Server, state: &State) -> String {
                 server.choose_disk(machine, found.clone());
                 format!("{machine} uses {disk}")
             }
-            Err(why) => why,
+            Err(why) => why.to_string(),
         },
         Command::Approve(code) => match server.approve(code.clone()) {
             Some(machine) => format!("approved {machine}: it gets its config"),

@@ -68,7 +68,7 @@ fn press(state: &mut State, key: Key) -> Option<Command> {
             let input = std::mem::take(&mut state.input);
             match input.parse() {
                 Ok(command) => return Some(command),
-                Err(error) => state.say(error),
+                Err(error) => state.say(format!("{error}")),
             }
         }
         _ => {}

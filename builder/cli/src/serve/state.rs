@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::str::FromStr;
 
 use ::serve::{Event, Machines, Stage};
-use trust::enrolment::{BLANK, Code, Disk, EnrolmentError};
+use anyhow::{Context as _, Result, bail};
+use trust::enrolment::{BLANK, Code, Disk};
 
 /// Problems and answers that are kept: more than fit on a screen.
 const MESSAGES: usize = 100;
@@ -24,23 +25,22 @@ pub(super) enum Command {
 }
 
 impl FromStr for Command {
-    type Err = String;
+    type Err = anyhow::Error;
 
     /// `approve CODE` or the code alone, or `disk MACHINE DISK`, with `yes` to give up the disk's data.
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self> {
         let words: Vec<&str> = text.split_whitespace().collect();
         if let ["disk", rest @ ..] = words.as_slice() {
             let (machine, disk, is_confirmed) = match rest {
                 [machine, disk] => (machine, disk, false),
                 [machine, disk, "yes"] => (machine, disk, true),
-                _ => return Err("expected: disk MACHINE DISK".to_owned()),
+                _ => bail!("expected: disk MACHINE DISK"),
             };
             let disk = disk.trim_start_matches("/dev/").to_owned();
             return Ok(Self::Disk { machine: (*machine).to_owned(), disk, is_confirmed });
         }
         let text = text.trim();
-        let code = text.strip_prefix("approve ").unwrap_or(text).parse();
-        code.map(Self::Approve).map_err(|error: EnrolmentError| error.to_string())
+        Ok(Self::Approve(text.strip_prefix("approve ").unwrap_or(text).parse()?))
     }
 }
 
@@ -125,18 +125,15 @@ impl State {
     }
 
     /// Finds a disk that an operator has chosen, or says what is lost with it.
-    pub(super) fn disk(&self, machine: &str, disk: &str, is_confirmed: bool) -> Result<&Disk, String> {
+    pub(super) fn disk(&self, machine: &str, disk: &str, is_confirmed: bool) -> Result<&Disk> {
         let row = self.rows.iter().find(|row| row.name == machine && !row.disks.is_empty());
-        let row = row.ok_or_else(|| format!("{machine} does not wait for a disk"))?;
+        let row = row.with_context(|| format!("{machine} does not wait for a disk"))?;
         let found = row.disks.iter().find(|found| found.name == disk || found.serial == disk);
-        let found = found.ok_or_else(|| format!("{machine} has no disk {disk}"))?;
+        let found = found.with_context(|| format!("{machine} has no disk {disk}"))?;
         if is_confirmed || found.holds == BLANK {
             return Ok(found);
         }
-        Err(format!(
-            "{}: all of it is lost. To clear the disk, type: disk {machine} {disk} yes",
-            describe(found)
-        ))
+        bail!("{}: all of it is lost. To clear the disk, type: disk {machine} {disk} yes", describe(found))
     }
 
     pub(super) fn say(&mut self, message: String) {
@@ -211,7 +208,7 @@ pub(super) mod tests {
         let text = line(&progress("w1", Stage::Approval, Some("7KQM3XWDP10T")));
         let command: Command = text.split_once("type: ").unwrap().1.parse().unwrap();
         assert_eq!(command, Command::Approve("7KQM-3XWD-P10T".parse().unwrap()));
-        assert_eq!("7kqm 3xwd p10t".parse(), Ok(command));
+        assert_eq!("7kqm 3xwd p10t".parse::<Command>().unwrap(), command);
         assert!("approve".parse::<Command>().is_err());
     }
 
@@ -237,11 +234,11 @@ pub(super) mod tests {
             text.contains("sda, 447.13 GiB, model SSD, serial S-sda, holds an XFS file system"),
             "{text}"
         );
-        let question = state.disk("w1", "sda", false).unwrap_err();
+        let question = state.disk("w1", "sda", false).unwrap_err().to_string();
         let command: Command = question.split_once("type: ").unwrap().1.parse().unwrap();
         let Command::Disk { machine, disk, is_confirmed } = command else { panic!() };
-        assert_eq!(state.disk(&machine, &disk, is_confirmed), Ok(&disks[0]));
-        assert_eq!(state.disk("w1", "S-sdb", false), Ok(&disks[1]));
+        assert_eq!(state.disk(&machine, &disk, is_confirmed).unwrap(), &disks[0]);
+        assert_eq!(state.disk("w1", "S-sdb", false).unwrap(), &disks[1]);
         assert!(state.disk("w1", "sdc", true).is_err() && state.disk("w2", "sda", true).is_err());
     }
 }

@@ -172,7 +172,7 @@ impl Cluster<'_> {
         let mut failed = 0;
         let mut fail = |name: &str, why: String| {
             failed += 1;
-            say(name, Err(why));
+            say(name, Err(anyhow::Error::msg(why)));
         };
         let had_turn: BTreeSet<&String> = report
             .done

@@ -56,7 +56,7 @@ pub struct Surroundings<'a> {
     pub operator: &'a str,
     pub progress: &'a Progress,
     /// Gets the outcome for a machine, or why it keeps its state.
-    pub report: &'a dyn Fn(&str, Result<String, String>),
+    pub report: &'a dyn Fn(&str, Result<String>),
 }
 
 /// A cluster's directory, and the key that signs its configs.

@@ -1,6 +1,6 @@
 //! Reads the administrator's kubeconfig. kubectl writes it as YAML, with its entries in another order and with new ones.
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cluster::admin::USER_ENTRY;
@@ -56,7 +56,7 @@ struct Context {
 
 /// Parses a kubeconfig in JSON or YAML.
 pub fn document(text: &str) -> Result<Value> {
-    let documents = images::objects::documents(text).map_err(|error| anyhow!(error))?;
+    let documents = images::objects::documents(text)?;
     documents.into_iter().next().context("the file is empty")
 }
 

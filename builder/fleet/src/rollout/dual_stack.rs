@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use hyper::StatusCode;
 use ipnet::{IpNet, Ipv6Net};
 use machine_config::families::Dual;
@@ -27,7 +27,7 @@ pub(crate) async fn convert_all(
     fleet: &Fleet,
     api: &Kubernetes,
     pods: Dual<IpNet>,
-    say: &dyn Fn(&str, Result<String, String>),
+    say: &dyn Fn(&str, Result<String>),
 ) -> Result<()> {
     let Some(IpNet::V6(pods)) = pods.second else { return Ok(()) };
     let is_known = |name: &String| fleet.target.find(name).is_ok();
@@ -58,7 +58,7 @@ async fn convert(
     api: &Kubernetes,
     names: BTreeSet<String>,
     pods: Ipv6Net,
-    say: &dyn Fn(&str, Result<String, String>),
+    say: &dyn Fn(&str, Result<String>),
 ) -> Result<()> {
     fleet.progress.note("step 3 of 3: IPv6 for the pods of each node");
     let end = EndRequest { reason: Some("its pods get IPv6".to_owned()), ..EndRequest::default() };
@@ -71,8 +71,8 @@ async fn convert(
     };
     let mut report = Report::default();
     let outcome = fleet.roll_out(&Goal::Once(names, 1), change, &mut report).await;
-    report.failed.iter().for_each(|(name, error)| say(name, Err(format!("{error:#}"))));
-    report.postponed.iter().for_each(|it| say(&it.machine, Err(it.why.clone())));
+    report.failed.iter().for_each(|(name, error)| say(name, Err(anyhow!("{error:#}"))));
+    report.postponed.iter().for_each(|it| say(&it.machine, Err(anyhow!("{}", it.why))));
     outcome
 }
 

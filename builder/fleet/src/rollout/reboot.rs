@@ -50,10 +50,10 @@ pub(super) async fn is_node_ready(fleet: &Fleet, machine: &Machine) -> bool {
     fleet.api.is_some() && check_node(fleet, machine).await.is_ok()
 }
 
-async fn check_node(fleet: &Fleet, machine: &Machine) -> Result<(), String> {
+async fn check_node(fleet: &Fleet, machine: &Machine) -> Result<()> {
     let Some(api) = &fleet.api else { return Ok(()) };
     let found = api.read_once::<Node>(&format!("/api/v1/nodes/{}", machine.name)).await;
-    found.map_err(|error| error.to_string())?.check_ready()
+    found?.check_ready().map_err(anyhow::Error::msg)
 }
 
 /// Waits for a machine that reboots, by the definition of [`node_api::health`].

@@ -92,7 +92,7 @@ impl Addon {
         let path = self.directory.join("manifest.yaml");
         let text = read(&path)?;
         let refuse = |message| ProfileError::Reference { path: path.clone(), message };
-        let objects = objects::parse(&text).map_err(refuse)?;
+        let objects = objects::parse(&text).map_err(|error| refuse(error.to_string()))?;
         let known: BTreeSet<&str> = self.settings.keys().map(String::as_str).collect();
         if let Some(name) = references(&text).find(|name| !known.contains(name)) {
             return Err(refuse(format!("${{{name}}} is not a setting of addon.toml")));

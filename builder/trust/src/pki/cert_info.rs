@@ -42,11 +42,11 @@ impl CertInfo {
     /// Reads a certificate as TLS transports it.
     pub fn from_der(bytes: &[u8]) -> Result<Self, PkiError> {
         let (_, certificate) = X509Certificate::from_der(bytes).map_err(|e| unreadable(e.to_string()))?;
-        Self::read(&certificate).map_err(unreadable)
+        Self::read(&certificate)
     }
 
-    fn read(certificate: &X509Certificate<'_>) -> Result<Self, String> {
-        let instant = |at: i64| Timestamp::from_second(at).map_err(|e| e.to_string());
+    fn read(certificate: &X509Certificate<'_>) -> Result<Self, PkiError> {
+        let instant = |at: i64| Timestamp::from_second(at).map_err(|e| unreadable(e.to_string()));
         let subject = certificate.subject();
         let mut info = Self {
             common_name: texts(subject.iter_common_name())?.pop().unwrap_or_default(),
@@ -121,10 +121,13 @@ fn unreadable(why: String) -> PkiError {
 /// Go's parser accepts them, and a name that only one of two parsers sees is a way in.
 pub(super) fn texts<'a>(
     attributes: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, PkiError> {
     let text = |attribute: &AttributeTypeAndValue<'_>| match attribute.as_str() {
         Ok(text) => Ok(text.to_owned()),
-        Err(_) => Err("the subject has a string that is neither UTF-8 nor ASCII".to_owned()),
+        Err(_) => Err(PkiError::Read {
+            what: "the subject",
+            why: "it has a string that is neither UTF-8 nor ASCII".to_owned(),
+        }),
     };
     attributes.map(text).collect()
 }

@@ -32,8 +32,8 @@ impl Request {
             X509CertificationRequest::from_der(&pem.contents).map_err(|e| unreadable(e.to_string()))?;
         let subject = &request.certification_request_info.subject;
         let mut names = Self {
-            common_names: texts(subject.iter_common_name()).map_err(unreadable)?,
-            organizations: texts(subject.iter_organization()).map_err(unreadable)?,
+            common_names: texts(subject.iter_common_name())?,
+            organizations: texts(subject.iter_organization())?,
             member_id: super::member::id(request.certification_request_info.subject_pki.raw),
             ..Self::default()
         };

@@ -200,7 +200,7 @@ impl Cluster<'_> {
         let mut failed = 0;
         for (machine, outcome) in changes.buffered(MACHINES_AT_ONCE).collect::<Vec<_>>().await {
             failed += usize::from(outcome.is_err());
-            (self.around.report)(&machine.name, outcome.map_err(|error| format!("{error:#}")));
+            (self.around.report)(&machine.name, outcome);
         }
         ensure!(failed == 0, "the move is not finished: repair these {failed} machines, and run it again");
         Ok(())
