@@ -23,36 +23,38 @@ use crate::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Roles to build images for. Default with --cluster: those of its machines
+    /// Roles to build images for. Default with --cluster: all roles that the cluster uses
     #[arg(value_name = "ROLE", required_unless_present_any = ["components", "cluster"])]
     roles: Vec<String>,
     /// Also build this component, such as `kernel` (for machines), `kernel-um` (for labs without QEMU) or `kubectl`
     #[arg(long = "component", value_name = "NAME")]
     components: Vec<ComponentName>,
-    /// Also make this boot medium of each role, for real machines and VMs. Repeat for several
+    /// Also create this kind of boot image for each role, for bare metal and VMs. Can be repeated
     #[arg(long = "artifact", value_name = "KIND", value_enum)]
     media: Vec<Medium>,
     #[command(flatten)]
     kubernetes: KubernetesArgs,
-    /// Use the `kernel-arguments`, extensions and lock of the cluster in this directory
+    /// Use the Kubernetes version, kernel arguments, extensions and lock file of the cluster in this directory
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
-    /// `x86-64`, or `arm64` for images in OUT/ROLE-arm64. Default: x86-64; with --cluster and no role, those of its machines
+    /// Architecture to build for: `x86-64` or `arm64`. Images for arm64 are written to OUT/ROLE-arm64. Default:
+    /// x86-64, or all of the cluster's architectures if you give --cluster and no role
     #[arg(long)]
     arch: Option<Arch>,
-    /// Compile faster, into larger programs. For development
+    /// Compile faster at the cost of larger binaries, for development
     #[arg(long)]
     dev: bool,
-    /// Key that signs updates. Default: config.key of `~/.config/slipway/keys`
+    /// Key that signs updates. Default: ~/.config/slipway/keys/config.key
     #[arg(long, value_name = "FILE.key")]
     update_key: Option<PathBuf>,
     /// Output directory: images in OUT/ROLE, kernels in OUT/kernel, tools in OUT/tools
     #[arg(short, long, value_name = "DIR", default_value = OUT)]
     out: PathBuf,
-    /// Public key that may sign the machines' configs. Default: all of `~/.config/slipway/keys`, or else a new one there
+    /// Public key that machines trust for their configs. Default: all public keys in `~/.config/slipway/keys`. A key
+    /// pair is created there if none exists
     #[arg(long = "trust-key", value_name = "FILE.pub")]
     trust_keys: Vec<PathBuf>,
-    /// Put no keys into images. Each machine then trusts only the signer of its first config
+    /// Build images without trusted keys. Each machine then trusts the key that signed its first config
     #[arg(long, conflicts_with = "trust_keys")]
     trust_first: bool,
     /// Compile with empty compiler caches, to test reproducibility
@@ -66,7 +68,8 @@ pub(crate) struct KubernetesArgs {
     /// else the version in the profiles
     #[arg(long, value_name = "VERSION")]
     kubernetes: Option<String>,
-    /// Only the servers get that version, and emulate the one before. Such an upgrade can be taken back without a loss
+    /// Use that version only for the control plane, which then emulates the previous minor version. Such an upgrade
+    /// can be rolled back without losing data
     #[arg(long, requires = "kubernetes")]
     emulate: bool,
 }

@@ -22,13 +22,13 @@ pub struct CacheArgs {
     /// Take built components from this cache instead of compiling them
     #[arg(long, value_name = "DIR|URL", env = "SLIPWAY_CACHE", hide_env_values = true, global = true, help_heading = HEADING)]
     cache: Option<String>,
-    /// Trust a cache that this public key has signed. Default: all of `~/.config/slipway/keys`
+    /// Trust a cache signed with this key. Default: all public keys in `~/.config/slipway/keys`
     #[arg(long, value_name = "KEY|FILE.pub", env = "SLIPWAY_CACHE_KEY", global = true, help_heading = HEADING)]
     cache_key: Option<String>,
-    /// Trust only a cache with this digest of index.json, instead of a key
+    /// Trust the cache only if its index.json has this digest, instead of checking a signature
     #[arg(long, value_name = "SHA256", env = "SLIPWAY_CACHE_DIGEST", global = true, help_heading = HEADING)]
     cache_digest: Option<String>,
-    /// Use only components that this computer has built, and none from a cache
+    /// Ignore shared caches, and use only components built on this computer
     #[arg(long, global = true, help_heading = HEADING)]
     pub(crate) no_cache: bool,
 }
@@ -72,8 +72,6 @@ enum Verb {
     ///
     /// Components of other versions stay in the cache, and damaged ones are replaced. Share the directory, or publish it
     /// with any web server.
-    ///
-    /// Example: slipway cache fill /srv/www/slipway
     Fill(Fill),
 }
 
@@ -85,18 +83,18 @@ struct Fill {
     /// Add the components of these roles. Default without --component: all roles, kubectl and the kernel of labs
     #[arg(value_name = "ROLE")]
     roles: Vec<String>,
-    /// Add this component. Repeat for several
+    /// Add this component. Can be repeated
     #[arg(long = "component", value_name = "NAME")]
     components: Vec<ComponentName>,
     #[command(flatten)]
     kubernetes: build::KubernetesArgs,
-    /// Use the extensions and lock file of the cluster in this directory
+    /// Use the Kubernetes version, extensions and lock file of the cluster in this directory
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
     /// Architecture of the components: `x86-64` or `arm64`
     #[arg(long, default_value_t)]
     arch: Arch,
-    /// Key that signs the cache. Default: config.key of `~/.config/slipway/keys`
+    /// Key that signs the cache. Default: ~/.config/slipway/keys/config.key
     #[arg(long, value_name = "FILE.key")]
     key: Option<PathBuf>,
 }

@@ -28,15 +28,15 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
-    /// Sign a payload
+    /// Sign a machine config that you have written or edited
     Sign(Sign),
     /// Check whether a new machine would accept a signed config
     Verify(Verify),
     /// Show a signed config without its secrets
     Show(Show),
-    /// Write the disk from which a new machine takes its config
+    /// Write a config disk for a new machine
     Disk(Disk),
-    /// Write the user data of machines or pools in a cloud. It has no CA keys
+    /// Write cloud user data for machines or pools. It contains no CA keys
     UserData(user_data::Args),
     /// Show the configs that machines use, without their secrets
     Running(node::RunningArgs),
@@ -66,7 +66,7 @@ struct Verify {
     /// Role of the machine's image. Default: the config's
     #[arg(long)]
     role: Option<RoleName>,
-    /// MAC address of the machine; repeatable. Default: the config's
+    /// MAC address of the machine. Can be repeated. Default: the config's
     #[arg(long)]
     mac: Vec<Mac>,
 }
@@ -84,15 +84,15 @@ struct Show {
 
 #[derive(Debug, clap::Args)]
 struct Disk {
-    /// Machine of the cluster
+    /// Name of the machine
     machine: MachineName,
-    /// Directory of the cluster
+    /// Cluster directory
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: PathBuf,
     /// Disk image to write. Default: MACHINE-config.img, or MACHINE-config.iso
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Kind of volume
+    /// File system and label of the config disk
     #[arg(long, value_enum, default_value_t)]
     format: DiskFormat,
 }
@@ -104,7 +104,7 @@ enum DiskFormat {
     Slipway,
     /// FAT with the label cidata, as for cloud-init
     Nocloud,
-    /// FAT with the label config-2, as OpenStack makes it
+    /// FAT with the label config-2, like an OpenStack config drive
     ConfigDrive,
     /// ISO 9660 with the label cidata, for the CD drives of VMware, Hyper-V and management controllers
     Iso,
@@ -112,7 +112,7 @@ enum DiskFormat {
 
 #[derive(Debug, clap::Args)]
 struct Trusted {
-    /// Trusted public key; repeatable. Default: ~/.config/slipway/keys/config.pub
+    /// Trusted public key. Can be repeated. Default: ~/.config/slipway/keys/config.pub
     #[arg(long = "key", value_name = "FILE")]
     keys: Vec<PathBuf>,
 }

@@ -12,7 +12,8 @@ use crate::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Download sources for these roles. Default: all sources and tools in the lock; with --output, those of a release
+    /// Download the sources for these roles. Default: all sources and tools in the lock file, or with --output,
+    /// everything needed to build a release
     #[arg(value_name = "ROLE")]
     roles: Vec<String>,
     /// Also download the sources of this component, such as `kernel`
@@ -24,13 +25,13 @@ pub struct Args {
     /// Architecture of the images: `x86-64` or `arm64`
     #[arg(long, default_value_t)]
     arch: Arch,
-    /// Use the lock of the cluster in this directory
+    /// Use the Kubernetes version, extensions and lock file of the cluster in this directory
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
     /// Also write the sources to this file, such as `sources.tar.zst`
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Take the sources from this file of --output, and download nothing
+    /// Import the sources from a file written with --output, instead of downloading them
     #[arg(long, value_name = "FILE", conflicts_with_all = ["roles", "components", "tools", "output"])]
     input: Option<PathBuf>,
 }

@@ -15,7 +15,7 @@ const STATE: &str = "slipway-state";
 pub struct Args {
     /// A slot image, initramfs, output directory of a role, machine disk or config disk
     path: PathBuf,
-    /// List all files, also of large file systems
+    /// List all files, even in large file systems
     #[arg(long)]
     files: bool,
 }

@@ -34,8 +34,8 @@ enum Verb {
     SecureBoot(SecureBoot),
     /// Sign updates with your key
     ///
-    /// Machines refuse the updates of a release without your signature. They also refuse expired updates and those that
-    /// are older than their system: sign these again.
+    /// Machines only accept the updates of a release after you have signed them. You must also sign an update again
+    /// if it has expired, or if it is older than the system that a machine runs.
     Sign(Sign),
 }
 
@@ -44,7 +44,7 @@ struct Sign {
     /// Files that end with `.update`. Their signature is replaced
     #[arg(value_name = "BUNDLE", required = true)]
     updates: Vec<PathBuf>,
-    /// Key that signs. Default: config.key of `~/.config/slipway/keys`
+    /// Signing key. Default: ~/.config/slipway/keys/config.key
     #[arg(long, value_name = "FILE.key")]
     key: Option<PathBuf>,
 }
@@ -62,7 +62,7 @@ struct New {
     /// Do not encrypt the private key, for tests and CI
     #[arg(long)]
     no_passphrase: bool,
-    /// Succeed without a change if there is a key pair
+    /// Do nothing if a key pair already exists
     #[arg(long)]
     if_absent: bool,
 }

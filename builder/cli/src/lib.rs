@@ -49,14 +49,14 @@ pub struct Cli {
 
 #[derive(Debug, clap::Args)]
 struct Global {
-    /// Print JSON: results on stdout, progress as one object per line
+    /// Print results as JSON on stdout, and progress as one JSON object per line
     #[arg(long, global = true)]
     json: bool,
-    /// Log more on stderr. Repeat for all log lines
+    /// Log more details to stderr. Repeat to log everything
     #[arg(short, long, action = clap::ArgAction::Count, global = true)]
     verbose: u8,
-    /// Directory that contains `profiles/`. Default: the working directory or one above it, or else the profiles and
-    /// sources in this program
+    /// Directory that contains `profiles/`. Default: the working directory or its closest parent that has one.
+    /// Outside a checkout, slipway uses its built-in profiles and sources
     #[arg(long, value_name = "DIR", env = "SLIPWAY_ROOT", global = true)]
     root: Option<PathBuf>,
     /// Directory for downloads and builds. Default: `~/.cache/slipway`
@@ -70,15 +70,15 @@ struct Global {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Pin the newest fixes of Debian, Kubernetes, etcd, containerd and runc
+    /// Update the lock file to the latest patch releases and Debian packages
     Lock(lock::Args),
     /// Download sources, or bundle them for an air-gapped site
     Fetch(fetch::Args),
     /// Build images, kernels and tools
     Build(build::Args),
-    /// Share built components, so that other computers need not compile them
+    /// Share built components with other computers through a cache
     Cache(cache::Args),
-    /// Rebuild a boot medium from source and compare
+    /// Check that a boot image can be reproduced from source
     Verify(verify::Args),
     /// Show the contents of images and disks
     Inspect(inspect::Args),

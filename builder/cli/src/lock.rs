@@ -18,13 +18,13 @@ const EXIT_PARTLY: u8 = 3;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Renew `slipway.lock` in this cluster's directory. Default: `profiles/slipway.lock` of the checkout
+    /// Update `slipway.lock` in this cluster directory. Default: update `profiles/slipway.lock` in the checkout
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
-    /// Leave this as it is: `kubernetes`, `etcd`, `containerd`, `runc`, `go`, or a component such as `kernel`
+    /// Keep the pinned version of `kubernetes`, `etcd`, `containerd`, `runc`, `go`, or a component such as `kernel`
     #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "cluster")]
     keep: Vec<String>,
-    /// Also trust this OpenPGP key for the archive: a new one of Debian, or that of your own mirror
+    /// Also trust this OpenPGP key for the package archive, such as a new Debian key or the key of your own mirror
     #[arg(long = "archive-key", value_name = "FILE.asc", requires = "cluster")]
     archive_keys: Vec<PathBuf>,
 }

@@ -7,11 +7,12 @@ pub(crate) const HEADING: &str = "Downloads";
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct MirrorArgs {
-    /// Debian mirror. Default: $SLIPWAY_DEBIAN_MIRROR, or the one in this machine's apt sources, or else only the
-    /// snapshot archive
+    /// Debian package mirror. Default: $SLIPWAY_DEBIAN_MIRROR, then the mirror in this computer's apt sources. If
+    /// there is none, only the snapshot archive is used
     #[arg(long, value_name = "URL", global = true, help_heading = HEADING)]
     debian_mirror: Option<String>,
-    /// Snapshot archive for the files that the mirror lacks, or `off`. Default: $SLIPWAY_DEBIAN_SNAPSHOT, or Debian's
+    /// Snapshot archive for packages that the mirror no longer has, or `off`. Default: $SLIPWAY_DEBIAN_SNAPSHOT, or
+    /// Debian's own archive
     #[arg(long, value_name = "URL", global = true, help_heading = HEADING)]
     debian_snapshot: Option<String>,
     /// Fail instead of downloading missing sources

@@ -17,7 +17,7 @@ pub struct Args {
     /// Machines or pools of the cluster
     #[arg(value_name = "NAME", required = true)]
     names: Vec<MachineName>,
-    /// Directory of the cluster
+    /// Cluster directory
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: PathBuf,
     /// Directory for the files NAME.user-data

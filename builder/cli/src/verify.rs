@@ -21,10 +21,10 @@ pub struct Args {
     /// Cluster that the image was built for, if it was given to `slipway build`
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: Option<PathBuf>,
-    /// Public key that the image trusts. Default: all of `~/.config/slipway/keys`
+    /// Public key that the image trusts. Default: all public keys in `~/.config/slipway/keys`
     #[arg(long = "trust-key", value_name = "FILE.pub")]
     trust_keys: Vec<PathBuf>,
-    /// The image contains no keys, as those of a release
+    /// Expect an image without trusted keys, such as a release image
     #[arg(long, conflicts_with = "trust_keys")]
     trust_first: bool,
 }

@@ -17,15 +17,15 @@ const KERNEL_ARGUMENTS: &str = "io.systemd.stub.kernel-cmdline-extra=";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Medium {
-    /// Disk image, on a larger disk
+    /// Disk image, written to a larger disk
     Disk,
-    /// ISO image as a CD, beside a blank disk
+    /// ISO image as a CD, with a blank disk
     Iso,
-    /// ISO image as a USB stick, beside a blank disk
+    /// ISO image as a USB stick, with a blank disk
     Usb,
-    /// Files of `slipway serve`, by PXE, beside a blank disk
+    /// PXE boot from `slipway serve`, with a blank disk
     Pxe,
-    /// The same by UEFI HTTP boot
+    /// UEFI HTTP boot from `slipway serve`, with a blank disk
     Http,
 }
 
@@ -57,14 +57,14 @@ enum Nic {
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct HardwareArgs {
-    /// Boot this image of each role by firmware, as real machines do. User-mode Linux boots only disks, and the lab does
-    /// the work of firmware. Default: load the kernel without firmware
+    /// Boot this kind of image through firmware, as real machines do. User-mode Linux can only boot disks, with the
+    /// lab acting as the firmware. Default: load the kernel directly
     #[arg(long, value_enum, value_name = "IMAGE")]
     boot: Option<Medium>,
     /// Firmware. Default: uefi
     #[arg(long, value_enum, requires = "boot")]
     firmware: Option<FirmwareKind>,
-    /// Let UEFI start only what is signed with the key of `slipway keys secure-boot`
+    /// Enable Secure Boot, trusting only the key from `slipway keys secure-boot`
     #[arg(long, requires = "boot")]
     secure_boot: bool,
     /// Bus of the disks. Default: virtio
@@ -73,13 +73,14 @@ pub struct HardwareArgs {
     /// Model of the NICs. Default: virtio
     #[arg(long, value_enum, value_name = "MODEL")]
     nic: Option<Nic>,
-    /// Add the USB NIC of a server's management controller, which has a carrier and leads nowhere
+    /// Add the USB NIC of a server's management controller (BMC). Its link is up, but it reaches no network
     #[arg(long)]
     pub bmc: bool,
     /// Add a TPM 2.0. Needs the program swtpm
     #[arg(long, requires = "boot")]
     pub tpm: bool,
-    /// Take the UEFI firmware from this directory, which has OVMF_CODE_4M.fd and OVMF_VARS_4M.fd. Default: that of QEMU
+    /// Directory with the UEFI firmware files OVMF_CODE_4M.fd and OVMF_VARS_4M.fd. Default: the firmware that comes
+    /// with QEMU
     #[arg(long, value_name = "DIR", requires = "boot")]
     ovmf: Option<PathBuf>,
 }

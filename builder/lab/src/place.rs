@@ -12,7 +12,7 @@ use crate::running::{self, ClusterLab};
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct NoLab {
-    /// Act on the real machines, also while a lab runs a copy of the cluster
+    /// Act on the real machines, even while a lab is running a copy of the cluster
     #[arg(long, env = "SLIPWAY_NO_LAB", value_parser = clap::builder::FalseyValueParser::new(), help_heading = "Machines")]
     pub no_lab: bool,
 }

@@ -15,7 +15,7 @@ pub struct ThrowawayArgs {
     /// Directory of the images. Default: as for slipway lab up
     #[arg(long, value_name = "DIR")]
     images: Option<PathBuf>,
-    /// Driver of the machines. Default: qemu where KVM works, or else uml
+    /// How to run the machines. Default: qemu if KVM is available, otherwise uml
     #[arg(long, value_enum)]
     driver: Option<driver::Kind>,
     /// Signing key that the images trust. Default: ~/.config/slipway/keys/config.key, or else a new key

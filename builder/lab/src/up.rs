@@ -34,9 +34,9 @@ pub(crate) enum Topology {
     /// One machine of each role
     #[default]
     Small,
-    /// One machine for everything
+    /// One machine that runs everything
     Single,
-    /// Three machines for everything, any of which may fail
+    /// Three machines that each run everything. The cluster survives the loss of any one
     Three,
     /// Three control planes with etcd, a load balancer and a worker
     Stacked,
@@ -61,48 +61,52 @@ pub struct Options {
     /// Name of the new lab. Default: the cluster's name
     #[arg(value_parser = lab_name)]
     pub(crate) lab: Option<LabName>,
-    /// Machines of the new cluster
+    /// Layout of the new cluster
     #[arg(long, value_enum, default_value_t = Topology::Small)]
     pub(crate) topology: Topology,
-    /// Boot the cluster in this directory, or a copy if real machines may depend on it. Default: a new cluster
+    /// Boot the cluster in this directory. The lab uses a copy if real machines may depend on it. Default: create a
+    /// new cluster, even if SLIPWAY_CLUSTER is set
     #[arg(long, value_name = "DIR", conflicts_with = "topology")]
     pub(crate) cluster: Option<PathBuf>,
-    /// Let the lab change the directory of --cluster, because no real machine uses it
+    /// Declare that no real machine uses the --cluster directory, so that the lab may modify it
     #[arg(long, requires = "cluster")]
     pub(crate) lab_only: bool,
-    /// Directory of the images. Default: `images` beside this program, or else `out`, where missing and outdated ones are built
+    /// Image directory. Default: `images` next to this program if it exists. Otherwise `out`, where missing and
+    /// outdated images are built automatically
     #[arg(long, value_name = "DIR")]
     pub(crate) images: Option<PathBuf>,
-    /// Driver of the machines. Default: qemu where KVM works, or else uml
+    /// How to run the machines. Default: qemu if KVM is available, otherwise uml
     #[arg(long, value_enum)]
     pub(crate) driver: Option<driver::Kind>,
-    /// Run this machine under User-mode Linux while the others have QEMU; repeat for more. Without KVM, control planes need it most
+    /// Run this machine under User-mode Linux while the others use QEMU. Can be repeated. Without KVM, control planes
+    /// benefit the most
     #[arg(long, value_name = "MACHINE")]
     pub(crate) uml: Vec<String>,
     #[command(flatten)]
     pub(crate) hardware: HardwareArgs,
-    /// QEMU program, or directory with unpacked Debian packages. Default: the locked QEMU
+    /// QEMU binary, or a directory with unpacked Debian packages. Default: the QEMU version pinned in the lock file
     #[arg(long, value_name = "PATH")]
     pub(crate) qemu: Option<PathBuf>,
     /// Key that signs a new cluster's configs. Default: ~/.config/slipway/keys/config.key, or else a new key
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
-    /// Fail after this time. Default: 300, or 1200 for QEMU without KVM
+    /// Fail if the cluster is not up after this time. Default: 300, or 1200 for QEMU without KVM
     #[arg(long, value_name = "SECONDS")]
     pub(crate) timeout: Option<u64>,
-    /// Boot only this machine; repeat for more
+    /// Boot only this machine. Can be repeated
     #[arg(long, value_name = "MACHINE")]
     pub(crate) only: Vec<String>,
     /// Return without waiting for the machines
     #[arg(long)]
     pub no_wait: bool,
-    /// Use this disk image in place of a machine's new disk; repeat for more disks
+    /// Use this disk image in place of a machine's new disk. Can be repeated
     #[arg(long, value_name = "MACHINE=FILE", value_parser = data_disk)]
     pub(crate) data_disk: Vec<(String, PathBuf)>,
-    /// Give this machine other than the usual memory; repeat for more machines
+    /// Set the memory size of a machine. Can be repeated
     #[arg(long, value_name = "MACHINE=MIB", value_parser = memory)]
     pub(crate) memory: Vec<(String, u32)>,
-    /// Let machines reach this TCP port of the host's loopback address, at the gateway's address; repeat for more
+    /// Expose this TCP port of the host's loopback interface to the machines, at the gateway's address. Can be
+    /// repeated
     #[arg(long, value_name = "PORT")]
     pub(crate) publish: Vec<u16>,
     /// Record the lab's network traffic in network.pcap

@@ -16,10 +16,10 @@ pub enum DiskSelector {
     /// The serial number or World Wide Name, as `lsblk --nodeps --output NAME,SERIAL,WWN` prints them.
     #[cfg_attr(feature = "schema", schemars(example = &"S4EWNX0M"))]
     Serial(String),
-    /// `*` stands for any text.
+    /// The model name, in which `*` is a wildcard.
     #[cfg_attr(feature = "schema", schemars(example = &"Samsung SSD 980*"))]
     Model(String),
-    /// As on the label, or as `lsblk` prints it.
+    /// The size, as printed on the disk's label or by `lsblk`.
     #[cfg_attr(feature = "schema", schemars(example = &"480 GB"))]
     Size(DiskSize),
 }

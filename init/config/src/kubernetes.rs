@@ -14,7 +14,7 @@ use crate::oidc::Oidc;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Kubernetes {
-    /// The pods that may run in namespaces without a Pod Security level of their own.
+    /// The Pod Security level for namespaces that do not set their own.
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = &"privileged"))]
     pub pod_security: PodSecurity,
@@ -22,7 +22,7 @@ pub struct Kubernetes {
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = &"1.2"))]
     pub tls_min_version: TlsVersion,
-    /// Sysctls that pods may set besides the usual ones. `*` at the end stands for any text.
+    /// Sysctls that pods may set in addition to the safe ones. A trailing `*` is a wildcard.
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["net.ipv4.tcp_*", "kernel.msg*"]))]
     pub allowed_sysctls: Vec<SysctlPattern>,
@@ -30,8 +30,9 @@ pub struct Kubernetes {
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = true))]
     pub expose_metrics: bool,
-    /// With `"none"`, machines bring neither flannel nor network policies, and nodes get ready when you have installed
-    /// [another network plugin](workloads.md#other-network-plugins). It cannot change.
+    /// The network plugin (CNI). With `"none"`, machines run neither flannel nor network policies, and Nodes become
+    /// Ready once you install [another network plugin](workloads.md#other-network-plugins). It cannot be changed
+    /// later.
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = &"none"))]
     pub network_plugin: NetworkPlugin,
@@ -49,11 +50,11 @@ pub struct Kubernetes {
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = true))]
     pub fast_failover: Option<bool>,
-    /// New Nodes get no pods until your [cloud's controller manager](clouds.md#controller-manager-and-volumes) has seen them.
+    /// New Nodes get no pods until your [cloud's controller manager](clouds.md#cloud-controller-managers-and-csi-drivers) has seen them.
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if, example = true))]
     pub cloud_controller: bool,
-    /// Login with the tokens of an OpenID Connect server: see [settings.md](settings.md#login-by-oidc).
+    /// Login with the tokens of an OpenID Connect server: see [settings.md](settings.md#oidc-authentication).
     #[serde(skip_serializing_if = "is_default")]
     pub oidc: Option<Oidc>,
 }

@@ -8,10 +8,10 @@ use crate::registry::HttpUrl;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Oidc {
-    /// The server, exactly as in the claim `iss` of its tokens.
+    /// The issuer URL, exactly as it appears in the `iss` claim of tokens.
     #[cfg_attr(feature = "schema", schemars(example = &"https://login.example/realms/staff"))]
     pub issuer: HttpUrl,
-    /// Tokens must have it in their claim `aud`.
+    /// The client ID, which tokens must contain in their `aud` claim.
     #[cfg_attr(feature = "schema", schemars(example = &"kubernetes"))]
     pub client_id: String,
     /// The claim with the user's name.
@@ -22,7 +22,7 @@ pub struct Oidc {
     #[serde(default = "groups_claim")]
     #[cfg_attr(feature = "schema", schemars(example = &"roles"))]
     pub groups_claim: String,
-    /// Precedes names of users and groups in Kubernetes.
+    /// The prefix for user and group names in Kubernetes.
     #[serde(default = "prefix")]
     #[cfg_attr(feature = "schema", schemars(example = &"staff:"))]
     pub prefix: String,

@@ -17,15 +17,16 @@ pub struct Proxy {
     /// The proxy for HTTP and HTTPS.
     #[cfg_attr(feature = "schema", schemars(example = &"http://proxy.example:3128"))]
     pub url: HttpUrl,
-    /// Domains with all names below them, addresses and subnets that machines reach directly. The cluster's own are added.
+    /// Domains (including their subdomains), addresses and subnets that bypass the proxy. The cluster's own are added
+    /// automatically.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["corp.example", "10.0.0.0/8"]))]
     pub no_proxy: Vec<String>,
-    /// For basic authentication.
+    /// The user name for basic authentication.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = &"cluster"))]
     pub username: Option<String>,
-    /// Load balancers do not get it.
+    /// The password for basic authentication. It is not sent to load balancers.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = &"s3cret"))]
     pub password: Option<Secret>,

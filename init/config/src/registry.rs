@@ -18,10 +18,11 @@ pub struct Registries(Vec<Registry>);
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Registry {
-    /// The registry as in names of images, or `*` for all registries without a section.
+    /// The registry's host as it appears in image names, or `*` for all registries without a section of their own.
     #[cfg_attr(feature = "schema", schemars(example = &"docker.io"))]
     pub host: RegistryHost,
-    /// URLs, tried in this order, then the registry itself. CA and credentials of a mirror are in a section of its own.
+    /// Mirror URLs, which are tried in order before the registry itself. If a mirror needs a CA or credentials, give
+    /// it a section of its own.
     #[cfg_attr(feature = "schema", schemars(example = ["https://mirror.example:5000"]))]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mirrors: Vec<HttpUrl>,
@@ -29,8 +30,9 @@ pub struct Registry {
     #[cfg_attr(feature = "schema", schemars(example = crate::pem::EXAMPLE))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<Certificate>,
-    /// For pods without an `imagePullSecret`, not with `host = "*"`. Some registries have another host in names of images
-    /// than the one that serves them: credentials belong to a section of the latter.
+    /// Credentials for pods without an `imagePullSecret`. They are not allowed with `host = "*"`. If a registry
+    /// serves images from a different host than the one in their names, put the credentials in a section for the
+    /// serving host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<Credentials>,
 }
@@ -41,7 +43,7 @@ pub struct Registry {
 pub struct Credentials {
     #[cfg_attr(feature = "schema", schemars(example = &"node"))]
     pub username: String,
-    /// Only machines that run containerd get it.
+    /// The password. It is only sent to machines that run containerd.
     #[cfg_attr(feature = "schema", schemars(example = &"s3cret"))]
     pub password: Secret,
 }

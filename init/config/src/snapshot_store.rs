@@ -16,10 +16,10 @@ pub struct SnapshotStore {
     #[serde(default = "region")]
     #[cfg_attr(feature = "schema", schemars(example = &"eu-central-1"))]
     pub region: String,
-    /// The key needs only the right to write.
+    /// The access key ID. It only needs permission to write.
     #[cfg_attr(feature = "schema", schemars(example = &"AKIAIOSFODNN7"))]
     pub access_key: String,
-    /// Only etcd members get it.
+    /// The secret access key. It is only sent to etcd members.
     #[cfg_attr(feature = "schema", schemars(example = &"s3cret"))]
     pub secret_key: Secret,
     /// PEM text of the CA that issued the server's certificate. Default: the public CAs.

@@ -17,11 +17,11 @@ use crate::port::Ports;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct System {
-    /// More names in the machines' `/etc/hosts`, for servers that no DNS server knows.
+    /// Additional entries for the machines' `/etc/hosts`, for servers that are not in DNS.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(feature = "schema", schemars(example = BTreeMap::from([("10.0.0.5", ["nas", "nas.example"])])))]
     pub hosts: BTreeMap<IpAddr, Vec<HostName>>,
-    /// Settings of the kernel. They replace Slipway's defaults, and apply without a reboot.
+    /// Kernel parameters. They override Slipway's defaults, and take effect without a reboot.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = BTreeMap::from([("vm.max_map_count", 1_048_576)])))]
     pub sysctls: BTreeMap<String, String>,
@@ -29,27 +29,31 @@ pub struct System {
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["nvme_tcp", "dm_thin_pool"]))]
     pub kernel_modules: Vec<String>,
-    /// A part of the signed image: `slipway build --cluster` adds them.
+    /// Additional kernel arguments. They are part of the signed image, so they take effect in images built with
+    /// `slipway build --cluster`.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["intel_iommu=on", "console=ttyS1,115200"]))]
     pub kernel_arguments: Vec<String>,
-    /// [Extensions](extensions.md) by name, or by the path of your own file. A part of the image, like `kernel-arguments`.
+    /// [Extensions](extensions.md) by name, or by the path of your own file. This is built into the image, like
+    /// `kernel-arguments`.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["storage"]))]
     pub extensions: BTreeSet<String>,
-    /// `"qemu"` (libvirt, Proxmox, OpenStack) or `"vmware"`. A part of the image, like `kernel-arguments`.
+    /// `"qemu"` (libvirt, Proxmox, OpenStack) or `"vmware"`. This is built into the image, like `kernel-arguments`.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = ["qemu"]))]
     pub guest_agents: BTreeSet<GuestAgent>,
-    /// The [cloud](clouds.md) that passes the machines' configs as user data. A part of the image, like `kernel-arguments`.
+    /// The [cloud](clouds.md) that passes the machines' configs as user data. This is built into the image, like
+    /// `kernel-arguments`.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = &"aws"))]
     pub platform: Option<Platform>,
-    /// More ports that nodes [open to everywhere](ports.md), for pods with `hostNetwork` or a router's BGP.
+    /// Additional ports that nodes [open to all sources](ports.md), for example for pods with `hostNetwork` or for
+    /// BGP.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<String>", example = ["443/tcp", "5000-5010/udp"]))]
     pub open_ports: Vec<Ports>,
-    /// Upgrades and reboots [skip the firmware](upgrades.md#without-the-firmware). Root on a machine can then bypass Secure Boot.
+    /// Upgrades and reboots [skip the firmware](upgrades.md#fast-reboots-with-kexec). Root on a machine can then bypass Secure Boot.
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(example = true))]
     pub kexec: bool,
@@ -57,7 +61,7 @@ pub struct System {
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<BTreeMap<String, schemars::Schema>>", example = BTreeMap::from([("tpm", true)])))]
     pub disk_encryption: Option<DiskEncryption>,
-    /// The last day, in UTC, on which administrators may run [`slipway debug`](troubleshooting.md#a-shell-on-a-machine).
+    /// The last day, in UTC, on which administrators may run [`slipway debug`](troubleshooting.md#run-a-debug-container).
     #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>", example = &"2027-01-31"))]
     pub debug_until: Option<Date>,

@@ -14,16 +14,17 @@ use crate::node::confirm::confirm;
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Only show what would change. Needs no key in an encrypted directory
+    /// Only show what would change. This works in an encrypted directory even without an age key
     #[arg(long)]
     dry_run: bool,
-    /// Remove the config and all data of machines that leave, before they shut down. Default: their disks keep everything
+    /// Erase the config and all data of removed machines before they shut down. Default: leave their disks untouched
     #[arg(long)]
     reset: bool,
-    /// Undo changes that another copy of the directory has made. Default: refuse if the directory is behind the cluster
+    /// Overwrite changes that were applied from another copy of the cluster directory. Default: refuse if this copy
+    /// is out of date
     #[arg(long, conflicts_with = "dry_run")]
     overwrite: bool,
-    /// Do not ask before a change that cannot be undone: IPv6 for pods, or larger subnets
+    /// Do not ask for confirmation before irreversible changes, such as enabling IPv6 for pods or enlarging subnets
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -12,15 +12,15 @@ use crate::Context;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Your own key is ~/.config/slipway/keys/age.key, or the file that SLIPWAY_AGE_KEY names. age-keygen makes one."
+    after_help = "Your own key is ~/.config/slipway/keys/age.key, or the file in SLIPWAY_AGE_KEY. Create one with age-keygen."
 )]
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Add the public age key of an operator; repeat for more. The first run also adds your own
+    /// Add an operator's public age key. Can be repeated. The first run also adds your own key
     #[arg(long, value_name = "NAME=KEY")]
     add: Vec<String>,
-    /// Remove the key of an operator for good; repeat for more
+    /// Permanently remove an operator's key. Can be repeated
     #[arg(long, value_name = "NAME")]
     remove: Vec<String>,
     /// Move the passwords of cluster.toml into the secrets

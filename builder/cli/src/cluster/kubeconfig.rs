@@ -16,13 +16,13 @@ use crate::lab::target::announce;
 pub struct Args {
     /// User name for Kubernetes. Default: an administrator
     user: Option<String>,
-    /// Group of the user, to which a role is bound. Default: none, so that only a binding to the user gives permissions
+    /// Kubernetes group of the user. Default: none, so the user needs a role binding of their own
     #[arg(long, requires = "user")]
     group: Option<String>,
-    /// Lifetime of the certificate, which cannot be revoked. Default: as the administrator's
+    /// Lifetime of the certificate in days. It cannot be revoked. Default: the same as for the administrator
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     days: Option<u32>,
-    /// Directory of the cluster
+    /// Cluster directory
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: PathBuf,
     #[command(flatten)]

@@ -43,7 +43,7 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
-    /// Write an example of a cluster's description, or list the examples
+    /// Write an example cluster description, or list the examples
     Example(example::Args),
     /// Create secrets, an admin kubeconfig and a signed config for each machine
     New(New),
@@ -59,9 +59,9 @@ enum Verb {
     Kubeconfig(kubeconfig::Args),
     /// Create a client certificate for the node API
     Client(Client),
-    /// Encrypt the secrets to the age keys of operators, so that the directory can be in git
+    /// Encrypt the cluster's secrets with the operators' age keys, so that the directory can be committed to git
     Encrypt(encrypt::Args),
-    /// Make the configs and your credentials in a clone of an encrypted directory
+    /// Recreate the machine configs and your credentials after cloning or pulling an encrypted cluster directory
     Unpack(encrypt::UnpackArgs),
 }
 
@@ -90,7 +90,7 @@ impl ClusterArgs {
 
 #[derive(Debug, clap::Args)]
 struct New {
-    /// Description of the cluster in TOML. docs/reference/cluster.md has all keys
+    /// Cluster description in TOML. See docs/reference/cluster.md for all keys
     plan: PathBuf,
     /// Only check the description
     #[arg(long)]
@@ -107,13 +107,13 @@ struct New {
 struct Client {
     /// Name of the person or program; also the common name of the certificate
     name: String,
-    /// Directory of the cluster
+    /// Cluster directory
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: PathBuf,
     /// Permissions of the client: reader, upgrader, operator or admin
     #[arg(long)]
     role: Role,
-    /// Lifetime of the certificate. Default: as the administrator's
+    /// Lifetime of the certificate in days. Default: the same as for the administrator
     #[arg(long)]
     days: Option<u32>,
     /// Write `node-api/` into this directory. Default: the cluster's directory

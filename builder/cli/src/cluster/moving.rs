@@ -18,19 +18,19 @@ use crate::node::confirm::confirm;
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Only show which machines move, and what does not follow them
+    /// Only show which machines would move, and what you must update manually
     #[arg(long)]
     dry_run: bool,
     /// Reboot the machines, and wait for them at their new addresses. Default: switch them off
     #[arg(long)]
     reboot: bool,
-    /// A machine that answers at neither its old nor its new address; repeat for more
+    /// Current address of a machine that is reachable at neither its old nor its new address. Can be repeated
     #[arg(long, value_name = "MACHINE=ADDRESS", value_parser = place)]
     at: Vec<(String, SocketAddr)>,
-    /// Move without the machines that do not answer, and without a snapshot if none can be saved
+    /// Continue even if some machines are unreachable or no etcd snapshot can be saved
     #[arg(long)]
     force: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }

@@ -18,10 +18,11 @@ const IMAGES: &str = "out/rehearsal";
 #[derive(Debug, clap::Args)]
 #[group(id = "rehearsal")]
 pub(super) struct Args {
-    /// Apply the edit to a lab first. The cluster is left alone if that fails, or with --dry-run
+    /// Try the change in a lab first. The real cluster is only changed if that succeeds, and never with --dry-run
     #[arg(long)]
     pub rehearse: bool,
-    /// Disk images of that lab. Default: new ones in out/rehearsal, with the cluster's settings and lock
+    /// Disk images for the rehearsal lab. Default: build them in out/rehearsal with the cluster's settings and lock
+    /// file
     #[arg(long, value_name = "DIR", requires = "rehearse")]
     rehearse_from: Option<PathBuf>,
 }

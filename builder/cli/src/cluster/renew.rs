@@ -11,7 +11,7 @@ use crate::node::preview;
 pub struct Args {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Only show the order of the machines, and which ones could not take part now
+    /// Only show the order in which machines would change, and which ones would be skipped
     #[arg(long)]
     dry_run: bool,
 }

@@ -9,11 +9,13 @@ use crate::node::preview;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    /// Secret to replace
     secret: Secret,
-    /// Drop the old key of service accounts at once, because it was stolen. For two minutes, pods may get errors
+    /// Revoke the old service account key immediately, for example after a leak. Pods may get authentication errors
+    /// for two minutes
     #[arg(long)]
     now: bool,
-    /// Only show the order of the machines, and which ones could not take part now
+    /// Only show the order in which machines would change, and which ones would be skipped
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -22,15 +24,17 @@ pub struct Args {
 
 #[derive(Debug, Clone, Copy, PartialEq, clap::ValueEnum)]
 enum Secret {
-    /// The key that encrypts Kubernetes Secrets in etcd. Takes three minutes. Old keys still decrypt, for snapshots
+    /// The key that encrypts Kubernetes Secrets in etcd. Rotation takes about three minutes. Old keys are kept so
+    /// that older snapshots stay readable
     Encryption,
-    /// The key that signs the tokens of service accounts. Run it again after 25 hours, to drop the old key
+    /// The key that signs service account tokens. Run the command again after 25 hours to remove the old key
     ServiceAccount,
-    /// The tokens by which nodes join. Machines that are off keep theirs
+    /// The bootstrap tokens that nodes use to join. Machines that are powered off keep their old token
     Bootstrap,
-    /// All CAs, with every certificate. Run it again to drop the old ones, after other clients have the new ones
+    /// All CAs and the certificates they issued. Once your other clients have the new CAs, run the command again to
+    /// remove the old ones
     Ca,
-    /// The key that opens encrypted disks. Old keys stay in the secrets, for disks that are not attached
+    /// The recovery key for encrypted disks. Old keys are kept for disks that are currently detached
     DiskRecovery,
 }
 

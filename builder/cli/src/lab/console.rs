@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Machine name, with its lab if several run
+    /// Machine name, prefixed with its lab if several are running
     #[arg(value_name = "[LAB/]MACHINE")]
     machine: MachineName,
     /// Print new output until the lab goes down

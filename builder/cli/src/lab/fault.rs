@@ -12,10 +12,11 @@ use machine_config::span;
     disable_help_subcommand = true
 )]
 pub struct Args {
-    /// Machine, with its lab if several run; or lab, for --partition and --clear
+    /// Machine name, prefixed with its lab if several are running. --partition and --clear also take a lab name
     #[arg(value_name = "[LAB/]MACHINE")]
     target: Option<String>,
-    /// Separate groups of machines, such as etcd1/etcd2,etcd3. Machines outside all groups reach every machine
+    /// Partition the network into groups, such as etcd1/etcd2,etcd3. Machines that are in no group can reach every
+    /// machine
     #[arg(long, value_name = "A,B/C,D", value_parser = groups, conflicts_with = "clear")]
     partition: Option<Groups>,
     /// Remove the faults of the machine, or all faults of the lab
@@ -35,17 +36,19 @@ enum Verb {
     Cut,
     /// Unplug one cable of the machine, so that its NIC has no carrier
     Unplug {
-        /// Number of the cable, from 0. Those of the machines' network come first
+        /// Cable number, starting at 0. The cables of the main network come first
         #[arg(default_value_t = 0)]
         cable: usize,
     },
     /// Delay the packets that the machine sends, by a time such as 50ms
     Delay {
+        /// Delay with its unit
         #[arg(value_parser = delay)]
         time: u64,
     },
-    /// Lose this share of the packets that the machine sends, such as 10%
+    /// Drop a percentage of the packets that the machine sends, such as 10%
     Loss {
+        /// Percentage of packets
         #[arg(value_parser = percent)]
         share: u8,
     },
@@ -55,11 +58,13 @@ enum Verb {
     DiskErrors,
     /// Delay each operation of the machine's disks, by a time such as 20ms, until --clear or its next start
     DiskDelay {
+        /// Delay with its unit
         #[arg(value_parser = delay)]
         time: u64,
     },
-    /// Serve the machine a wrong time, by an offset such as +1h or -90s
+    /// Skew the time that the machine gets from the time server, by an offset such as +1h or -90s
     Clock {
+        /// Offset from the correct time
         #[arg(value_parser = offset, allow_hyphen_values = true)]
         offset: i64,
     },

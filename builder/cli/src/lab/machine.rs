@@ -38,7 +38,7 @@ enum Verb {
 
 #[derive(Debug, clap::Args)]
 struct MachineArg {
-    /// Machine name, with its lab if several run
+    /// Machine name, prefixed with its lab if several are running
     #[arg(value_name = "[LAB/]MACHINE")]
     name: MachineName,
 }

@@ -55,9 +55,10 @@ enum Verb {
     },
     /// Print the path of a lab's kubeconfig, for programs such as kubectl
     Kubeconfig(LabArg),
-    /// Put local images on the nodes of a running lab
+    /// Load local container images onto the nodes of a running lab
     Load {
-        /// Archive of docker save, or OCI image layout (directory or tar file), also compressed with gzip, xz or zstd
+        /// Archive from `docker save`, or an OCI image layout (directory or tar file). It may be compressed with
+        /// gzip, xz or zstd
         #[arg(required = true, value_name = "IMAGE")]
         images: Vec<PathBuf>,
         /// Lab name. Default: the only running lab
@@ -66,21 +67,22 @@ enum Verb {
     },
     /// Run the QEMU that labs use, with your own arguments
     Qemu {
-        /// QEMU program, or directory with unpacked Debian packages. Default: the locked QEMU
+        /// QEMU binary, or a directory with unpacked Debian packages. Default: the QEMU version pinned in the lock
+        /// file
         #[arg(long, value_name = "PATH")]
         qemu: Option<PathBuf>,
         /// Arguments of QEMU
         #[arg(last = true, value_name = "ARGS")]
         args: Vec<OsString>,
     },
-    /// Switch single machines on and off
+    /// Power individual machines on and off
     Machine(machine::Args),
     /// Add or remove members of a pool, as an autoscaling group would
     Pool {
-        /// Pool name, with its lab if several run
+        /// Pool name, prefixed with its lab if several are running
         #[arg(value_name = "[LAB/]POOL")]
         pool: MachineName,
-        /// Number of machines. Those above it shut down, and new ones get blank disks
+        /// Desired number of machines. Surplus machines shut down, and new ones start with blank disks
         count: usize,
         /// Start all new machines at once and return, for example if they need approval. Default: boot two per CPU at a time
         #[arg(long)]

@@ -29,16 +29,16 @@ const NAMES_MAX: usize = 3;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Exit status: 3 if a rebuild fixes a vulnerability that is not accepted, 1 after an error."
+    after_help = "Exit status: 3 if a rebuild would fix a vulnerability that you have not accepted, 1 on errors."
 )]
 pub struct Args {
     /// Directories of built images, such as out/worker, or their SBOMs. Default: the running machines
     #[arg(value_name = "IMAGE")]
     images: Vec<PathBuf>,
-    /// Read the feeds from this directory of --download. Default: download them now
+    /// Read the vulnerability feeds from a directory written with --download. Default: download them now
     #[arg(long, value_name = "DIR", env = "SLIPWAY_FEEDS")]
     feeds: Option<PathBuf>,
-    /// Only download the feeds into this directory, for a site without internet
+    /// Only download the feeds to this directory, for use at an air-gapped site
     #[arg(long, value_name = "DIR", conflicts_with = "images")]
     download: Option<PathBuf>,
     /// Refuse feeds that are older than this

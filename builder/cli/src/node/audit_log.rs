@@ -15,7 +15,7 @@ use crate::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Show only this number of the latest entries of each machine. Default: all
+    /// Show only the last N entries of each machine. Default: all
     #[arg(long, value_name = "N")]
     tail: Option<usize>,
     #[command(flatten)]

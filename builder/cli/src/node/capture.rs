@@ -25,10 +25,10 @@ const PCAP_HEADER: [u32; 6] = [0xa1b2_c3d4, 0x0004_0002, 0, 0, 256 * 1024, 1];
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// File to create. Default: the standard output, as for `| wireshark -k -i -`
+    /// File to create. Default: standard output, which you can pipe to `wireshark -k -i -`
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Link to capture on, as `slipway network` names it. Default: the one with the machine's address
+    /// Interface to capture on, as shown by `slipway network`. Default: the interface with the machine's address
     #[arg(long, value_name = "NAME")]
     link: Option<String>,
     /// Capture all traffic of this pod. Without the Kubernetes API, give its address and --node
@@ -43,10 +43,10 @@ pub struct Args {
     /// Keep only arp, icmp, tcp, udp or vrrp
     #[arg(long, value_name = "NAME", value_parser = protocol)]
     protocol: Option<Protocol>,
-    /// End after this time
+    /// Stop after this many seconds
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=i64::from(CAPTURE_SECONDS_MAX)))]
     seconds: u32,
-    /// End after this number of packets
+    /// Stop after this many packets
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     /// Keep only the beginning of each packet, such as 96 bytes for its headers

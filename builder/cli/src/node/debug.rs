@@ -23,14 +23,14 @@ use crate::context::Exit;
 const CHUNK_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "The machine's files are below /host. The exit status is that of the command.")]
+#[command(after_help = "The machine's files are mounted at /host. The exit status is that of the command.")]
 pub struct Args {
     #[command(flatten)]
     target: OneArgs,
-    /// Archive of `docker save`, or an OCI layout
+    /// Container image to run: an archive from `docker save`, or an OCI image layout
     #[arg(required_unless_present = "node")]
     image: Option<OsString>,
-    /// Program and arguments. Default: those of the image
+    /// Command to run, with its arguments. Default: the image's command
     #[arg(last = true)]
     command: Vec<String>,
 }

@@ -24,11 +24,11 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum DiskVerb {
-    /// Clear a disk that the system does not use: no partition table, file system or RAID is found on it afterwards.
+    /// Erase the partition table and all file system and RAID signatures from an unused disk.
     Wipe(DiskArgs),
-    /// Give a reinstalled or reset machine one of its earlier volumes back, with the data.
+    /// Reattach an existing volume to a reinstalled or reset machine, keeping its data.
     Adopt(DiskArgs),
-    /// Write the keys with which cryptsetup opens a machine's disk on this computer.
+    /// Export the keys that cryptsetup needs to open a machine's disk on this computer.
     Keys(disk_keys::Args),
 }
 
@@ -39,7 +39,7 @@ struct DiskArgs {
     /// Name or serial number of the disk, as in `slipway disks`
     #[arg(required_unless_present = "node")]
     disk: Option<OsString>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }

@@ -11,6 +11,7 @@ use crate::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    /// Service name, as shown by `slipway services`
     service: String,
     #[command(flatten)]
     target: TargetArgs,

@@ -4,8 +4,8 @@ use fleet::rollout::Guard;
 
 #[derive(Debug, clap::Args)]
 pub struct ForceArg {
-    /// Also stop a machine of --node that the cluster needs because another one has failed, and go on if the
-    /// Kubernetes API is out of reach
+    /// Stop a named machine even if the cluster depends on it because another machine has failed. Also continue if
+    /// the Kubernetes API is unreachable
     #[arg(long)]
     force: bool,
 }

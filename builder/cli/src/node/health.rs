@@ -12,7 +12,8 @@ use crate::context::Exit;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Wait until all checks have passed for ten seconds, and give up after TIME. Default: 10m
+    /// Wait until all checks have passed and no service has restarted for ten seconds. Give up after TIME. Default:
+    /// 10m
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "10m", value_parser = power::time)]
     wait: Option<Duration>,
     #[command(flatten)]

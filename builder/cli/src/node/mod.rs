@@ -115,7 +115,7 @@ pub enum Verb {
     BootTimes(boot_times::Args),
     /// List the known vulnerabilities of machines or images.
     Audit(audit::Args),
-    /// Show each change with its operator and time.
+    /// Show who changed what on machines, and when.
     AuditLog(audit_log::Args),
     /// Write a support bundle for a bug report, with known secrets removed.
     Support(support::Args),
@@ -137,7 +137,7 @@ pub enum Verb {
     OutOfService(out_of_service::Args),
     /// List, approve and remove the members of pools.
     Pool(pool::Args),
-    /// Return a machine to the state before its first config.
+    /// Erase a machine's config and data, so that it can be set up again.
     Reset(reset::Args),
     /// Upgrade machines, with an automatic rollback if one is unhealthy.
     Upgrade(upgrade::Args),

@@ -30,7 +30,7 @@ enum Verb {
     List(ClusterArgs),
     /// Let waiting machines join. Compare each name with the machine's console first
     Approve(Members),
-    /// Drain members, shut them down, and delete their Nodes. Their disks keep everything
+    /// Drain members, shut them down, and delete their Nodes. Their disks are not erased
     Remove {
         #[command(flatten)]
         members: Members,

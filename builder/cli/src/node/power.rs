@@ -26,7 +26,7 @@ use crate::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Reason for the machines' logs
+    /// Reason to record in the machines' logs
     #[arg(long)]
     reason: Option<String>,
     /// Kill services instead of stopping them
@@ -40,16 +40,17 @@ pub struct Args {
 
 #[derive(Debug, clap::Args)]
 pub struct RebootArgs {
-    /// Reboot this number of workers at a time, with --all
+    /// Number of workers to reboot at the same time. Requires --all
     #[arg(long, value_name = "N", default_value_t = 1, requires = "all")]
     parallel: usize,
-    /// Reboot only machines that have been up for at least this time, with --all. Continues an interrupted command
+    /// Reboot only machines with at least this uptime, for example to resume an interrupted rolling reboot. Requires
+    /// --all
     #[arg(long, value_name = "HOURS", requires = "all")]
     up_for: Option<f64>,
-    /// Only print the order of the machines, with --all
+    /// Only show the order in which machines would reboot. Requires --all
     #[arg(long, requires = "all")]
     dry_run: bool,
-    /// Reboot by the firmware, although the cluster has `kexec = true`
+    /// Do a full reboot through the firmware, even if the cluster has `kexec = true`
     #[arg(long)]
     firmware: bool,
     #[command(flatten)]
@@ -58,7 +59,8 @@ pub struct RebootArgs {
 
 #[derive(Debug, clap::Args)]
 pub struct ShutdownArgs {
-    /// Finish in this time, such as 120s or 5m, with --all. For a UPS: waits for no lock, and kills what stops too slowly
+    /// Finish within this time, such as 120s or 5m, for example when running on a UPS. Does not wait for the cluster
+    /// lock, and kills services that stop too slowly. Requires --all
     #[arg(long, value_name = "TIME", conflicts_with_all = ["node", MACHINES, "now"], value_parser = time)]
     within: Option<Duration>,
     #[command(flatten)]

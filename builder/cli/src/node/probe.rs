@@ -18,13 +18,13 @@ use crate::context::Exit;
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Kind {
-    /// Count lost packets, and measure the round trip
+    /// Measure packet loss and round-trip time
     Ping,
-    /// Show the link and the routers on the way
+    /// Trace the route to the host
     Route,
-    /// Find the largest packet that arrives
+    /// Find the path MTU
     Mtu,
-    /// Ask each name server
+    /// Look the name up at each DNS server
     Dns,
     /// Connect to HOST:PORT
     Tcp,
@@ -34,6 +34,7 @@ enum Kind {
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    /// Check to run
     #[arg(required_unless_present = "all", requires = "host")]
     kind: Option<Kind>,
     /// A machine's name, a DNS name or an address

@@ -13,7 +13,7 @@ use crate::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// File or directory. `/` lists what may be read
+    /// File or directory to read. Use `/` to list the readable paths
     path: String,
     #[command(flatten)]
     target: TargetArgs,

@@ -24,10 +24,10 @@ pub struct Args {
     /// Shut down afterwards, instead of waiting for a config
     #[arg(long)]
     power_off: bool,
-    /// Also reset a member of etcd, or the last control plane or load balancer that works
+    /// Reset the machine even if it is an etcd member, or the last working control plane or load balancer
     #[arg(long)]
     force: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }

@@ -22,10 +22,11 @@ const NAMES_MAX: usize = 10;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "With --all, --force neither drains machines nor waits until they are healthy.")]
 pub struct Args {
-    /// Only print the order of the machines, and what would be lost, with --all
+    /// Only show the order of the machines, and which data would be lost. Requires --all
     #[arg(long)]
     dry_run: bool,
-    /// The snapshot from before a new minor version of Kubernetes, with --all. Default: that in the cluster's directory
+    /// Snapshot to restore when rolling back a minor version of Kubernetes. Requires --all. Default: the snapshot
+    /// that the upgrade saved in the cluster directory
     #[arg(long, value_name = "FILE")]
     snapshot: Option<PathBuf>,
     /// Do not ask before a snapshot is restored

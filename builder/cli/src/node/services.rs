@@ -40,12 +40,13 @@ enum Order {
     Signal(Send),
     /// Keep a service in its current state until it is released
     Hold(ServiceArg),
-    /// End a hold of a service
+    /// Release a service that is on hold
     Release(ServiceArg),
 }
 
 #[derive(Debug, clap::Args)]
 struct ServiceArg {
+    /// Service name, as shown by `slipway services`
     service: String,
     #[command(flatten)]
     target: ChangeArgs,
@@ -53,6 +54,7 @@ struct ServiceArg {
 
 #[derive(Debug, clap::Args)]
 struct Send {
+    /// Service name, as shown by `slipway services`
     service: String,
     /// One of term, int, hup, quit, usr1, usr2, kill
     #[arg(value_parser = signal)]

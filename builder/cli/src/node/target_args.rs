@@ -88,7 +88,8 @@ pub struct ClusterArgs {
     /// Cluster directory. Default: the cluster of the only running lab
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER", help_heading = "Machines")]
     cluster: Option<PathBuf>,
-    /// Client certificate in the cluster directory's node-api/. Default: admin, or the only one
+    /// Name of the client certificate to use from node-api/ in the cluster directory. Default: admin, or the only
+    /// certificate there
     #[arg(long, value_name = "NAME", help_heading = "Machines")]
     identity: Option<String>,
     /// Time limit for connecting to a machine, in seconds

@@ -23,7 +23,7 @@ const WARNING: &str =
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Do not show the reasons and ask first
+    /// Unlock without first showing why the disks are locked and asking for confirmation
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

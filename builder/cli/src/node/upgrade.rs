@@ -30,11 +30,12 @@ pub struct Args {
     /// Only check whether the machines accept the update. With --all, print their order
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Upgrade this number of workers at a time, with --all
+    /// Number of workers to upgrade at the same time. Requires --all
     #[arg(long, value_name = "N", default_value_t = 1, requires = "all")]
     pub(super) parallel: usize,
-    /// Upgrade unattended, and begin machines only in this window, such as 'Sat 02:00-05:00 UTC'. Refuses an unhealthy
-    /// cluster, new minor versions and versions that have failed
+    /// Run unattended, and start upgrading machines only during this maintenance window, such as 'Sat 02:00-05:00
+    /// UTC'. Refuses to upgrade an unhealthy cluster, or to install a new minor version or a version that failed
+    /// before
     #[arg(long, requires = "all", conflicts_with = "status")]
     pub(super) window: Option<Window>,
     /// Show the version of each machine, and how its last upgrade ended

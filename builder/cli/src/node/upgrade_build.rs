@@ -24,7 +24,8 @@ use crate::{Context, build};
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Building")]
 pub struct BuildArgs {
-    /// Build the updates first, with the cluster's roles, settings, lock and minor version of Kubernetes
+    /// Build the updates first, using the cluster's roles, settings and lock file. They get the `kubernetes-version`
+    /// in cluster.toml, or else the minor version that the Nodes run
     #[arg(long, requires = "all", conflicts_with_all = ["bundles", "status"])]
     pub build: bool,
     /// Directory for the updates
@@ -33,10 +34,10 @@ pub struct BuildArgs {
     /// Key that signs the updates. Default: ~/.config/slipway/keys/config.key
     #[arg(long, value_name = "FILE", requires = "build")]
     key: Option<PathBuf>,
-    /// Upgrade a lab with the cluster's description first. The cluster is left alone if that fails
+    /// Try the upgrade in a lab with the same description first. The real cluster is only upgraded if that succeeds
     #[arg(long, requires = "all", conflicts_with = "status")]
     pub rehearse: bool,
-    /// Disk images that the lab begins with. Default: new ones, without the cluster's lock
+    /// Disk images that the rehearsal lab starts from. Default: build them without the cluster's lock file
     #[arg(long, value_name = "DIR", requires = "rehearse")]
     rehearse_from: Option<PathBuf>,
 }

@@ -29,37 +29,38 @@ const PORTS: Ports = Ports { dhcp: 67, boot_server: 4011, tftp: 69, http: 8080 }
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Directory of the cluster, which slipway cluster new made
+    /// Cluster directory, as created by `slipway cluster new`
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: PathBuf,
     /// Directory of the images. Default: `images` beside this program, or else `out`
     #[arg(long, value_name = "DIR")]
     images: Option<PathBuf>,
-    /// Also assign the machines' addresses. Default: leave that to the network's DHCP server
+    /// Also act as the DHCP server that assigns the machines' addresses. Default: rely on the network's own DHCP
+    /// server
     #[arg(long)]
     dhcp: bool,
-    /// Boot all machines that the description does not list as members of this pool. Each still needs your approval
+    /// Boot unknown machines as members of this pool. Each one still needs your approval
     #[arg(long, value_name = "NAME", conflicts_with = "dhcp")]
     pool: Option<String>,
-    /// Address of this host for machines. Default: the one in the cluster's network
+    /// Address at which machines reach this host. Default: its address in the cluster's network
     #[arg(long, value_name = "ADDRESS")]
     address: Option<Ipv4Addr>,
     /// HTTP port
     #[arg(long, value_name = "PORT", default_value_t = PORTS.http)]
     http_port: u16,
-    /// Add an argument to the kernel's command line; repeat for more
+    /// Add an argument to the kernel's command line. Can be repeated
     #[arg(long, value_name = "ARGUMENT")]
     kernel_argument: Vec<String>,
-    /// Let iPXE use its own drivers for NICs. Default: those of the machine's firmware
+    /// Use iPXE's own NIC drivers. Default: use the drivers in the machine's firmware
     #[arg(long)]
     ipxe_drivers: bool,
-    /// Approve the machine with this code on its console; repeat for more
+    /// Approve the machine with this code on its console. Can be repeated
     #[arg(long, value_name = "CODE")]
     approve: Vec<Code>,
     /// Listen on free ports of the loopback. A gateway forwards the usual ports of `--address` to them
     #[arg(long, hide = true, requires = "address")]
     behind_gateway: bool,
-    /// MAC address of a machine that has none in the cluster's description; repeat for more
+    /// MAC address of a machine that has none in the cluster's description. Can be repeated
     #[arg(long, hide = true, value_name = "MACHINE=MAC")]
     mac: Vec<String>,
 }

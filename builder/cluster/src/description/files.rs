@@ -14,7 +14,7 @@ pub struct Files {
     /// A PodSecurityConfiguration with defaults and exemptions. It overrides `pod-security` of `[kubernetes]`.
     #[schemars(example = &"pod-security.yaml")]
     pub(crate) pod_security: Option<PathBuf>,
-    /// Server blocks of CoreDNS for your own domains.
+    /// A file with CoreDNS server blocks for your own domains.
     #[schemars(example = &"Corefile")]
     pub(crate) coredns: Option<PathBuf>,
     /// PEM files with CAs for registries, the OIDC provider and a proxy that inspects TLS, besides the public ones.

@@ -31,7 +31,7 @@ use super::programs::{Config, Flags};
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Description {
-    /// The cluster's name: 1 to 63 of a-z, 0-9 and `-`. It cannot change.
+    /// The cluster's name: 1 to 63 lower-case letters, digits and hyphens. It cannot be changed later.
     #[schemars(example = &"prod")]
     pub(super) name: ClusterName,
     /// The minor version of Kubernetes in all images that are built for this cluster. After changing it, run
@@ -45,11 +45,13 @@ pub(super) struct Description {
     /// The networks of machines, pods and Services must not overlap. [network.md](network.md) explains bonds, VLANs and
     /// several networks. For [dual stack](ipv6.md), an address or subnet is a list: IPv4, then IPv6.
     pub(super) network: Network,
-    /// One section for each machine. Its name, role and address cannot change: remove the machine, and add it again.
+    /// One section for each machine. To change a machine's name or role, remove it and add it again. To change its
+    /// address, use `slipway cluster move`.
     #[serde(rename = "machine", default)]
     #[schemars(!default)]
     pub(super) machines: Vec<PlannedMachine>,
-    /// Any number of equal workers with one config, and addresses from DHCP. [pools.md](pools.md) explains them.
+    /// A pool is a group of identical workers that share one config and get their addresses from DHCP. See
+    /// [pools.md](pools.md).
     #[serde(rename = "pool", default)]
     #[schemars(!default)]
     pub(super) pools: Vec<PlannedPool>,
@@ -59,13 +61,15 @@ pub(super) struct Description {
     /// [workloads.md](workloads.md) explains Pod Security and sysctls.
     #[serde(default)]
     pub(super) kubernetes: Kubernetes,
-    /// More flags of programs, without dashes. [settings.md](settings.md#flags-and-config-fields) explains them.
+    /// Additional command-line flags for Kubernetes components and containerd, written without the leading dashes.
+    /// See [settings.md](settings.md#flags-and-config-fields).
     #[serde(default)]
     pub(super) flags: Flags,
-    /// Fields for the config files of programs.
+    /// Additional fields for the configuration files of Kubernetes components and containerd.
     #[serde(default)]
     pub(super) config: Config,
-    /// Files in the directory of this file. [settings.md](settings.md#files) explains them.
+    /// Additional configuration files. They must be in the same directory as the description. See
+    /// [settings.md](settings.md#files).
     #[serde(default)]
     pub(super) files: Files,
     /// An HTTP proxy for registries, the OIDC provider and the snapshot store.
@@ -74,8 +78,8 @@ pub(super) struct Description {
     #[serde(default)]
     #[schemars(skip)]
     pub(super) addons: BTreeMap<String, AddonChoice>,
-    /// Files with your own Kubernetes objects, as for `kubectl apply`, in the directory of this file.
-    /// [workloads.md](workloads.md#your-own-objects) explains them.
+    /// Your own Kubernetes manifests, in the format of `kubectl apply`. They must be in the same directory as the
+    /// description. See [workloads.md](workloads.md#deploy-your-own-manifests).
     #[serde(default)]
     #[schemars(example = ["my.yaml"])]
     pub(super) manifests: Vec<PathBuf>,
@@ -87,7 +91,7 @@ pub(super) struct Description {
     pub(super) registries: Registries,
     /// Sends the logs of all machines to a syslog server.
     pub(super) log: Option<Log>,
-    /// `slipway cluster renew` replaces what expires.
+    /// How long configs and certificates are valid. Run `slipway cluster renew` before they expire.
     #[serde(default)]
     pub(super) lifetimes: Lifetimes,
 }
@@ -102,14 +106,15 @@ pub(super) enum AddonChoice {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct WrittenEndpoint {
-    /// A DNS name or address, also as a URL or with a port. Default: `virtual-address`.
+    /// The DNS name or IP address of the API. It may include a port, or be written as a URL. Default:
+    /// `virtual-address`.
     #[schemars(example = &"api.prod.example")]
     pub(super) host: Option<String>,
-    /// Default: 6443, the only port of the cluster's own machines.
+    /// The port of the API. Only an external load balancer can use a port other than the default, 6443.
     #[schemars(example = 6443)]
     pub(super) port: Option<u16>,
-    /// A free address in the machines' network. One of the machines with the role `lb` has it at any time, or one of the
-    /// control planes if there are none.
+    /// A virtual IP (VIP): an unused address in the machines' network. It is held by one of the `lb` machines at a
+    /// time, or by one of the control planes if the cluster has no `lb` machine.
     #[schemars(with = "Option<String>", example = &"10.77.0.100")]
     pub(super) virtual_address: Option<Dual<IpAddr>>,
 }
@@ -117,34 +122,37 @@ pub(super) struct WrittenEndpoint {
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Network {
-    /// The network of the machines, with its prefix length.
+    /// The machines' subnet, in CIDR notation.
     #[serde(deserialize_with = "subnet")]
     #[schemars(with = "String", example = &"10.77.0.0/24")]
     pub machines: Dual<IpNet>,
-    /// Subnets that only workers use. [Their configs stay small](pools.md#many-listed-workers), and nodes accept packets from all
-    /// these addresses.
+    /// Subnets reserved for workers, which [keeps their configs small](pools.md#large-clusters-without-pools). Nodes accept
+    /// packets from every address in these subnets.
     #[serde(default)]
     #[schemars(with = "Vec<String>", example = ["10.77.0.32/27"])]
     pub workers: Vec<IpNet>,
-    /// The router. Without one, machines reach only their own network. For IPv6, they then follow router advertisements.
+    /// The default gateway. Without one, machines can only reach their own subnet over IPv4, and follow router
+    /// advertisements for IPv6.
     #[schemars(with = "Option<String>", example = &"10.77.0.1")]
     pub gateway: Option<Dual<IpAddr>>,
-    /// DNS servers, at most 3. Default: those of the DHCP lease, if a machine has one.
+    /// Up to three DNS servers. Default: the servers from the DHCP lease, if the machine has one.
     #[serde(default)]
     #[schemars(example = ["10.77.0.1"])]
     pub resolvers: Vec<IpAddr>,
-    /// Addresses or DNS names of SNTP servers. Default: those of the DHCP lease, or else `time.cloudflare.com`.
+    /// Addresses or DNS names of SNTP servers. Default: the servers from the DHCP lease, or else
+    /// `time.cloudflare.com`.
     #[serde(default)]
     #[schemars(example = ["10.77.0.1", "ntp.example"])]
     pub time_servers: Vec<TimeServer>,
-    /// The subnet of pods. It can only [grow](ipv6.md#larger-subnets), or gain IPv6.
+    /// The pod subnet. Later, you can only [enlarge it](ipv6.md#expand-the-pod-and-service-subnets) or add an IPv6 subnet.
     #[serde(default = "pods", deserialize_with = "subnet")]
     #[schemars(with = "String", example = &"10.244.0.0/16")]
     pub pods: Dual<IpNet>,
-    /// The prefix length of each node's IPv4 subnet for pods. Default: 24, or more if `pods` is smaller than a /22. It cannot change.
+    /// The prefix length of each node's IPv4 subnet for pods. Default: 24, or more if `pods` is smaller than a /22.
+    /// It cannot be changed later.
     #[schemars(example = 25)]
     pub node_prefix: Option<u8>,
-    /// The subnet of Services: a /24 or larger. It can only gain IPv6.
+    /// The Service subnet, which must be a /24 or larger. Later, you can only add an IPv6 subnet.
     #[serde(default = "services", deserialize_with = "subnet")]
     #[schemars(with = "String", example = &"10.96.0.0/16")]
     pub services: Dual<IpNet>,
@@ -152,33 +160,36 @@ pub struct Network {
     #[serde(default)]
     #[schemars(with = "Vec<String>", example = ["10.97.0.0/16"])]
     pub more_services: Vec<IpNet>,
-    /// The DNS zone of Services and pods. It cannot change.
+    /// The DNS zone of Services and pods. It cannot be changed later.
     #[serde(default = "domain")]
     #[schemars(example = &"cluster.local")]
     pub domain: String,
-    /// The NICs for this network: MAC addresses, PCI addresses or drivers. Default: all that no other network uses.
+    /// The NICs for this network, selected by MAC address, PCI address or driver name. Default: all NICs that no
+    /// other network uses.
     #[serde(default)]
     #[schemars(example = ["ixgbe"])]
     pub cards: Vec<NicSelector>,
-    /// Joins the NICs, so that a cable may fail. `"802.3ad"` needs LACP on the switch.
+    /// Bonds the NICs, so that the machine survives a link failure. `"802.3ad"` requires LACP on the switch.
     #[serde(default)]
     #[schemars(example = &"active-backup")]
     pub bond: Bond,
-    /// The tag of the network's frames: 1 to 4094, or 0 for none.
+    /// The VLAN ID, from 1 to 4094, or 0 for untagged traffic.
     #[serde(default)]
     #[schemars(example = 10)]
     pub vlan: u16,
-    /// The largest packet. Default: that of the DHCP lease, or else 1500.
+    /// The MTU in bytes. Default: the MTU from the DHCP lease, or else 1500.
     #[schemars(example = 9000)]
     pub mtu: Option<u32>,
-    /// Routes besides that to the gateway. A machine gets those with `via` in its subnet, and those without `via`.
+    /// Additional static routes. A route with `via` applies to the machines in the same subnet as that router. A
+    /// route without `via` applies to all machines.
     #[serde(default)]
     #[schemars(with = "Vec<String>", example = [BTreeMap::from([("to", "10.5.0.0/16"), ("via", "10.77.0.2")])])]
     pub routes: Vec<Route>,
     /// More subnets of machines, such as one for each rack. A machine belongs to the subnet that contains its address.
     #[serde(default, rename = "subnet")]
     pub subnets: Vec<Subnet>,
-    /// More networks, such as one for storage. A machine joins those that its `addresses` name.
+    /// Additional networks, such as a storage network. A machine joins each network that is listed in its
+    /// `addresses`.
     #[serde(default)]
     pub extra: Vec<Extra>,
 }
@@ -186,13 +197,13 @@ pub struct Network {
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Subnet {
-    /// The subnet, with its prefix length.
+    /// The subnet, in CIDR notation.
     #[schemars(with = "String", example = &"10.77.1.0/24")]
     pub machines: Dual<IpNet>,
     /// The router to the other subnets.
     #[schemars(with = "String", example = &"10.77.1.1")]
     pub gateway: Dual<IpAddr>,
-    /// Default: that of `[network]`.
+    /// The VLAN ID of this subnet. Default: the same as in `[network]`.
     #[schemars(example = 11)]
     pub vlan: Option<u16>,
 }
@@ -200,22 +211,23 @@ pub struct Subnet {
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Extra {
-    /// 1 to 10 of a-z, 0-9 and `-`.
+    /// The network's name: 1 to 10 lower-case letters, digits and hyphens.
     #[schemars(example = &"storage")]
     pub name: String,
-    /// The subnet, with its prefix length.
+    /// The subnet, in CIDR notation.
     #[schemars(with = "String", example = &"10.78.0.0/24")]
     pub subnet: Dual<IpNet>,
-    /// Traffic that uses this network instead of the machines': `"pods"`, `"etcd"`, `"node-api"`. The addresses for the
-    /// last two cannot change.
+    /// The kinds of traffic that use this network instead of the main one: `"pods"`, `"etcd"` or `"node-api"`.
+    /// Addresses that carry etcd or the node API cannot be changed later.
     #[serde(default)]
     #[schemars(example = ["pods", "etcd"])]
     pub carries: BTreeSet<Traffic>,
-    /// As in `[network]`. Default: the NIC or bond of the machines' network, which needs a `vlan`.
+    /// The NICs for this network, selected as in `[network]`. Default: share the NIC or bond of the main network,
+    /// which requires a `vlan`.
     #[serde(default)]
     #[schemars(example = ["0000:3b:00.0", "0000:3b:00.1"])]
     pub cards: Vec<NicSelector>,
-    /// Joins the network's own NICs.
+    /// Bonds the NICs of this network.
     #[serde(default)]
     #[schemars(example = &"802.3ad")]
     pub bond: Bond,
@@ -223,7 +235,7 @@ pub struct Extra {
     #[serde(default)]
     #[schemars(example = 20)]
     pub vlan: u16,
-    /// The largest packet. Default: 1500.
+    /// The MTU in bytes. Default: 1500.
     #[schemars(example = 9000)]
     pub mtu: Option<u32>,
     /// Other subnets that machines reach through this network.
@@ -235,7 +247,7 @@ pub struct Extra {
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct PlannedMachine {
-    /// Host name, and name of the Node: 1 to 63 of a-z, 0-9 and `-`.
+    /// The host name, which is also the Node's name: 1 to 63 lower-case letters, digits and hyphens.
     #[schemars(example = &"w1")]
     pub name: MachineName,
     /// The image that the machine runs: `lb`, `etcd`, `control-plane`, `worker`, `stacked` (control plane and etcd),
@@ -252,32 +264,32 @@ pub struct PlannedMachine {
     #[serde(default)]
     #[schemars(example = &"dhcp")]
     pub addressing: PlannedAddressing,
-    /// MAC address of the NIC to use, or of the first NIC of a bond. No machine without this NIC accepts the config. Default: see
-    /// [network.md](network.md).
+    /// The MAC address of the NIC to use, or of the first NIC in a bond. Only a machine with this NIC accepts the
+    /// config. Default: see [network.md](network.md).
     #[schemars(with = "Option<String>", example = &"52:54:00:12:34:56")]
     pub mac: Option<Mac>,
     /// Addresses in the networks of `[[network.extra]]`.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, String>", example = BTreeMap::from([("storage", "10.78.0.41")]))]
     pub addresses: BTreeMap<String, Dual<IpAddr>>,
-    /// NICs by network, where they differ from the network's `cards`. A list alone is short for `machines`.
+    /// Overrides `cards` for this machine, by network name. A plain list applies to the main network, `machines`.
     #[serde(default)]
     #[schemars(example = BTreeMap::from([("machines", ["52:54:00:12:34:56"]), ("storage", ["mlx5_core"])]))]
     pub cards: BTreeMap<String, Vec<NicSelector>>,
-    /// Replaces the `bond` of `[network]`, for a machine with other cables.
+    /// Overrides `bond` in `[network]`, for a machine that is cabled differently.
     #[schemars(with = "Option<String>", example = &"none")]
     pub bond: Option<Bond>,
     /// Replaces the `vlan` of the machine's subnet, for example if a hypervisor adds the tag.
     #[schemars(example = 0)]
     pub vlan: Option<u16>,
-    /// UUID from the firmware, by which `slipway serve` recognises the machine.
+    /// UUID from the firmware, which `slipway serve` uses to recognise the machine.
     #[schemars(with = "Option<String>", example = &"4c4c4544-0042-3010-8051-b4c04f4d4d32")]
     pub uuid: Option<Uuid>,
     /// `x86-64` or `arm64`. It selects the images that commands build, serve and boot.
     #[serde(default)]
     #[schemars(with = "String", example = &"x86-64")]
     pub arch: Arch,
-    /// Serial number from the firmware, by which `slipway serve` recognises the machine.
+    /// Serial number from the firmware, which `slipway serve` uses to recognise the machine.
     #[schemars(example = &"5XQ2WD3")]
     pub serial_number: Option<String>,
     /// The disk for the machine's data. Default: the only blank one. `disk = "/dev/sda"` is short for `path`.
@@ -294,7 +306,8 @@ pub struct PlannedMachine {
     /// A second disk that [mirrors](mirror.md) `disk`, selected in the same way.
     #[schemars(with = "Option<BTreeMap<String, String>>", example = serde_json::json!({ "serial": "S4EWNX2P" }))]
     pub mirror: Option<DiskSelector>,
-    /// [Disks of their own](disks.md#more-disks) for `etcd`, `containerd` and `local` volumes, each selected like `disk`.
+    /// [Dedicated disks](disks.md#dedicated-disks) for `etcd`, `containerd` and `local` volumes, each selected like
+    /// `disk`.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, serde_json::Value>", example = serde_json::json!({ "containerd": { "serial": "S4EWNX1K" } }))]
     pub volumes: Volumes,
@@ -326,7 +339,8 @@ pub enum PlannedAddressing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Lifetimes {
-    /// Days in which a machine can accept its config for the first time. It keeps an accepted one.
+    /// The number of days during which a machine accepts a newly signed config. Once accepted, a config does not
+    /// expire.
     #[schemars(example = 30)]
     pub config_days: u32,
     /// Lifetime of the cluster's CAs.
@@ -344,7 +358,7 @@ pub struct Lifetimes {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Etcd {
-    /// Interval of the snapshots on the members' disks: at least `10m`. Each member keeps the last four.
+    /// How often each etcd member saves a snapshot to its own disk: at least `10m`. The last four snapshots are kept.
     #[schemars(with = "String", example = &"1h")]
     pub snapshot_every: Span,
     /// An S3-compatible store, to which the leader copies its snapshots.

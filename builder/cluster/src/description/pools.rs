@@ -26,24 +26,24 @@ const REMOVE_AFTER_MIN: Span = Span::from_secs(90);
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct PlannedPool {
-    /// The start of its members' names: 1 to 46 of a-z, 0-9 and `-`.
+    /// The pool's name, which is the prefix of its members' names: 1 to 46 lower-case letters, digits and hyphens.
     #[schemars(example = &"web")]
     pub name: MachineName,
-    /// `worker`, or a role of your own with only that part.
+    /// `worker`, or a custom role that only runs a worker.
     #[schemars(example = &"worker")]
     pub role: RoleName,
     /// One or more subnets in which DHCP, SLAAC or DHCPv6 gives members their addresses. Nodes accept packets from all these addresses.
     #[serde(rename = "subnet")]
     #[schemars(with = "Vec<String>", example = &"10.77.0.128/26")]
     pub subnets: Vec<IpNet>,
-    /// The most members, including those that have vanished and are not removed yet.
+    /// The maximum number of members. Members that have disappeared count until they are removed.
     #[schemars(example = 20)]
     pub max: usize,
     /// New machines wait for `slipway pool approve`.
     #[serde(default)]
     #[schemars(example = true)]
     pub needs_approval: bool,
-    /// The time after which the Node of a vanished member is removed: at least `90s`.
+    /// How long a member may be gone before its Node is removed: at least `90s`.
     #[serde(default = "remove_after")]
     #[schemars(with = "String", example = &"2h")]
     pub remove_after: Span,

@@ -30,7 +30,7 @@ pub(super) struct Flags {
     /// Flags of kubelets, except those that are fields of `[config]`.
     #[schemars(with = "BTreeMap<String, serde_json::Value>", example = serde_json::json!({ "v": 2 }))]
     kubelet: Table,
-    /// Flags for the log of kube-proxy. Its other settings are fields of `[config]`.
+    /// Logging flags for kube-proxy. Use `[config]` for its other settings.
     #[schemars(with = "BTreeMap<String, serde_json::Value>", example = serde_json::json!({ "v": 2 }))]
     kube_proxy: Table,
     /// The log level of containerd. Its other settings are fields of `[config]`.

@@ -14,10 +14,10 @@ const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cl
 
 const INTRODUCTION: &str = "\
 <!-- Generated: SLIPWAY_WRITE=1 cargo test -p cluster reference -->
-# The description of a cluster
+# Cluster description reference
 
-`slipway cluster new FILE` makes a cluster from a TOML file with these keys. [profiles/examples](../../profiles/examples) has
-complete files to begin with. To change a cluster later, edit `cluster.toml` in its directory: see [operating.md](operating.md).
+`slipway cluster new FILE` creates a cluster from a TOML file with these keys. [profiles/examples](../../profiles/examples) has
+complete files to start from. To change a cluster later, edit `cluster.toml` in its directory: see [operating.md](operating.md).
 
 A section can also be written in one line at the top of the file: `endpoint = { host = \"api.example\" }`.
 ";
@@ -128,7 +128,8 @@ fn collect(path: &str, is_list: bool, text: String, schema: &Value, sections: &m
             None => {
                 let mut text = about(property);
                 if let Some(values) = value.get("enum").and_then(Value::as_array) {
-                    let values: Vec<String> = values.iter().map(|value| format!("`{value}`")).collect();
+                    let values: Vec<String> =
+                        values.iter().filter(|it| !it.is_null()).map(|value| format!("`{value}`")).collect();
                     let _ = write!(text, " One of {}.", values.join(", "));
                 }
                 if is_required(name) {

@@ -28,10 +28,10 @@ const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Show machines, workloads and problems in the browser of this computer
+    /// Show machines, workloads and problems in a web browser on this computer
     #[arg(long)]
     web: bool,
-    /// Port of the page on 127.0.0.1. Default: a free one
+    /// Port to listen on at 127.0.0.1. Default: any free port
     #[arg(long, value_name = "PORT", requires = "web")]
     port: Option<u16>,
     #[command(flatten)]

@@ -27,19 +27,20 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
-    /// List members with their space and stored snapshots
+    /// List etcd members with their database size and stored snapshots
     Status(StatusArgs),
     /// Save a snapshot of etcd's data to a file
     Snapshot(snapshot::Args),
-    /// Replace the data of all members by a snapshot
+    /// Restore all etcd members from a snapshot, replacing their data
     Restore(restore::Args),
-    /// Restore a snapshot in a lab on this computer, and read its objects and Secrets. Reaches no real machine
+    /// Test a snapshot by restoring it in a local lab and reading its objects and Secrets. No real machine is
+    /// contacted
     Verify(verify::Args),
-    /// Make the last member a cluster again, with its newest data, after the others are lost
+    /// Rebuild the etcd cluster from its last surviving member, keeping that member's data
     Recover(recover::Args),
-    /// Release unused space, one member at a time, and clear solved alarms. Repairs a full etcd
+    /// Defragment one member at a time, and clear resolved alarms. Use this when etcd has reached its quota
     Defrag(maintenance::DefragArgs),
-    /// Make the member that --node names the leader
+    /// Transfer leadership to the named member
     MoveLeader(maintenance::MoveLeaderArgs),
 }
 

@@ -11,9 +11,9 @@ use crate::Context;
 use crate::node::named::Named;
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "--node names the member that stays. Default: the only one that answers.")]
+#[command(after_help = "Name the surviving member. Default: the only member that is reachable.")]
 pub struct Args {
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -17,7 +17,8 @@ use crate::Context;
 pub struct Args {
     /// Snapshot from `slipway etcd snapshot`
     file: PathBuf,
-    /// Do not ask. Default: ask at a terminal, and refuse a snapshot of unknown origin without one
+    /// Do not ask for confirmation. Without this option, a snapshot of unknown origin is refused unless you confirm
+    /// it at a terminal
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -16,7 +16,8 @@ use crate::Context;
 pub struct Args {
     /// File to create. It contains all objects of the cluster
     file: PathBuf,
-    /// Get a stored snapshot that `slipway etcd status` lists. Default: the latest
+    /// Download a stored snapshot, as listed by `slipway etcd status`, instead of taking a new one. Default name: the
+    /// latest
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true, default_missing_value = LATEST)]
     stored: Option<String>,
     #[command(flatten)]

@@ -20,7 +20,7 @@ use crate::Context;
 pub struct Args {
     /// Snapshot from `slipway etcd snapshot`
     file: PathBuf,
-    /// Directory of the cluster, for its keys of Secrets
+    /// Cluster directory, which has the keys that decrypt Secrets
     #[arg(long, value_name = "DIR", env = "SLIPWAY_CLUSTER")]
     cluster: PathBuf,
     #[command(flatten)]
