@@ -187,6 +187,7 @@ async fn serve(config: &MachineConfig, connections: Arc<Connections>) -> SocketA
             issued: config.header.issued.to_string(),
             expires: config.header.expires.to_string(),
             text: toml::to_string(config).unwrap(),
+            applied_keys: None,
         },
     });
     let (acceptor, listener) =

@@ -41,6 +41,7 @@ pub fn parse(text: &str) -> Option<Config> {
         issued: header.issued.to_string(),
         expires: header.expires.to_string(),
         text: payload.to_owned(),
+        applied_keys: None,
     })
 }
 

@@ -14,6 +14,14 @@ use node_api::request::{
     AdoptRequest, EndRequest, EtcdRemoveRequest, EtcdRestoreRequest, ResetRequest, SignalRequest, WipeRequest,
 };
 use node_api::verb::Verb;
+use node_common::control::message::{Answer, Order, Request, ServiceView, ShutdownKind, SupervisorStats};
+use node_common::disk_requests::{DiskContent, DisksRequest};
+use node_common::etcd::EtcdRequest;
+use node_common::image::Image;
+use node_common::monotonic::Monotonic;
+use node_common::paths;
+use node_common::text::one_line;
+use node_common::upgrade::UpgradeRequest;
 
 use super::answer::{Api, Client, blocking, document, from_body, unexpected};
 use super::audit_log;
@@ -28,14 +36,6 @@ use super::host::observe::Host;
 use super::logs::Counters;
 use super::metrics::{self, Snapshot};
 use super::view;
-use node_common::control::message::{Answer, Order, Request, ServiceView, ShutdownKind, SupervisorStats};
-use node_common::disk_requests::{DiskContent, DisksRequest};
-use node_common::etcd::EtcdRequest;
-use node_common::image::Image;
-use node_common::monotonic::Monotonic;
-use node_common::paths;
-use node_common::text::one_line;
-use node_common::upgrade::UpgradeRequest;
 
 /// The service that becomes etcd.
 const ETCD: &str = "etcd";
@@ -298,7 +298,11 @@ impl Api {
     }
 
     async fn config(&self) -> Result<Option<Config>, ApiError> {
-        self.read_host(|host| config::parse(&host.text(paths::MACHINE_REDACTED))).await
+        self.read_host(|host| {
+            let applied_keys = serde_json::from_str(&host.text(paths::APPLIED_KEYS)).ok();
+            Some(Config { applied_keys, ..config::parse(&host.text(paths::MACHINE_REDACTED))? })
+        })
+        .await
     }
 
     async fn configure(

@@ -56,6 +56,8 @@ pub const LEASE: &str = "/run/slipway/network/lease.toml";
 pub const API: &str = "/run/slipway/api";
 /// The members of pools, on control planes.
 pub const MEMBERS: &str = "/run/slipway/cluster/members.json";
+/// The numbers of the encryption keys, once a step of their rotation has completed.
+pub const APPLIED_KEYS: &str = "/run/slipway/cluster/applied-keys.json";
 /// The key and certificate of a pool's member. They decide its name.
 pub const MEMBER_IDENTITY: &str = "/state/config/member.pem";
 /// The address that a member has leased. It stays until the next boot.

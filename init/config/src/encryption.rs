@@ -56,6 +56,10 @@ impl EncryptionKeys {
         &self.0
     }
 
+    pub fn numbers(&self) -> Vec<u32> {
+        self.0.iter().map(|key| key.number).collect()
+    }
+
     /// The number of the newest key.
     pub fn newest(&self) -> u32 {
         self.0.iter().map(|key| key.number).max().unwrap_or(0)
@@ -77,7 +81,7 @@ impl EncryptionKeys {
     }
 }
 
-/// How a control plane reports that it uses these keys.
+/// How a control plane reports that it uses these keys. `slipway` up to 0.4.0 matches this text.
 impl fmt::Display for EncryptionKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut numbers = self.0.iter().map(|key| key.number);

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use machine_config::MachineName;
 use machine_config::encryption::EncryptionKeys;
 use node_api::Verb;
-use node_api::reply::{Accepted, Disks, Service};
+use node_api::reply::{Accepted, Config, Disks, Service};
 
 use super::Cluster;
 use crate::node::ApiRequest;
@@ -182,10 +182,9 @@ impl Cluster<'_> {
         let request = ApiRequest::for_service(Verb::Service, "cluster");
         wait_until(&format!("{machine} uses the new encryption keys"), async || {
             let service: Service = self.ask(machine, &request).await?;
+            let config: Config = self.ask(machine, &ApiRequest::new(Verb::Config)).await?;
             let status = service.status.unwrap_or_default();
-            // The text of a problem follows that of the keys.
-            let first = status.split("; ").next().unwrap_or_default();
-            ensure!(first.ends_with(&keys.to_string()), "its cluster agent reports {status:?}");
+            ensure!(are_applied(keys, config.applied_keys, &status), "its cluster agent reports {status:?}");
             Ok(())
         })
         .await
@@ -199,4 +198,26 @@ pub(super) async fn wait_until(condition: &str, check: impl AsyncFn() -> Result<
     outcome.with_context(|| {
         format!("timed out after {waited} s: {condition}; run the command again to continue")
     })
+}
+
+fn are_applied(keys: &EncryptionKeys, applied: Option<Vec<u32>>, status: &str) -> bool {
+    match applied {
+        Some(numbers) => numbers == keys.numbers(),
+        // Fallback for machines up to 0.4.0, which only report a text. A problem may follow the keys in it.
+        None => status.split("; ").next().is_some_and(|first| first.ends_with(&keys.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_text_counts_only_if_a_machine_reports_no_key_numbers() {
+        let mut keys = EncryptionKeys::new(new_encryption_key().unwrap());
+        keys.add(new_encryption_key().unwrap());
+        let text = "problem: encrypts Secrets with key 1, decrypts with key 2; an object is refused";
+        assert!(are_applied(&keys, Some(vec![1, 2]), "") && !are_applied(&keys, Some(vec![2, 1]), text));
+        assert!(are_applied(&keys, None, text) && !are_applied(&keys, None, ""));
+    }
 }

@@ -241,7 +241,8 @@ pub(crate) fn is_unknown_verb(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Refused>().is_some_and(|refused| refused.status == StatusCode::NOT_FOUND)
 }
 
-/// A machine with an older version refuses requests and settings that it does not know.
+/// A machine with an older version refuses requests and settings that it does not know. Released versions name
+/// them only in the text, so this matches it. That improves the message, and no decision depends on it.
 fn explain_refusal(message: &str) -> String {
     const UNKNOWN: [&str; 3] = ["unknown field `", "unknown variant `", "no such path: "];
     let unknown = UNKNOWN.iter().find_map(|prefix| message.split_once(prefix));

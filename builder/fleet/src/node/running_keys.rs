@@ -14,5 +14,5 @@ pub fn numbers(config: &Config) -> Result<BTreeSet<u32>> {
     let keys = table.get("role").and_then(|role| role.get("control-plane")?.get("encryption-key"));
     let keys: Option<EncryptionKeys> =
         keys.cloned().map(toml::Value::try_into).transpose().with_context(reading)?;
-    Ok(keys.iter().flat_map(EncryptionKeys::all).map(|key| key.number).collect())
+    Ok(keys.iter().flat_map(EncryptionKeys::numbers).collect())
 }

@@ -18,6 +18,10 @@ wire! {
         pub expires: String,
         /// TOML without secrets
         pub text: String,
+        /// On control planes, the numbers of the encryption keys after a step of their rotation has completed. The first
+        /// key encrypts Secrets
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub applied_keys: Option<Vec<u32>>,
     }
 
     /// Outcome of a request to use another config

@@ -65,6 +65,7 @@ fn text() -> String {
             issued: String::new(),
             expires: "1970-01-01T00:01:00Z".to_owned(),
             text: String::new(),
+            applied_keys: None,
         }),
         pressure: vec![Pressure {
             resource: "io".to_owned(),

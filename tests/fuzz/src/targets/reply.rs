@@ -208,6 +208,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         issued: text(),
         expires: text(),
         text: text(),
+        applied_keys: None,
     };
     let refusal = ErrorReply { error: ErrorCode::Refused, message: text(), needs: None };
     let documents = [
