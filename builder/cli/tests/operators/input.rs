@@ -130,7 +130,7 @@ fn options_without_an_effect_on_named_machines_cause_a_warning() {
 fn the_description_names_the_version_of_kubernetes() {
     let office = Office::new();
     let set =
-        |value: &str| office.write("prod/cluster.toml", &SINGLE.replace("[kubernetes]", "[kubernetes]\nversion = '1.37'"));
+        |value: &str| office.write("prod/cluster.toml", &format!("kubernetes-version = {value}\n{SINGLE}"));
     let (new, apply) =
         ("slipway cluster new prod/cluster.toml --output other", "slipway cluster apply prod --dry-run");
     for value in ["1.37", "'1.37.2'", "'latest'"] {
