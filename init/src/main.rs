@@ -1,5 +1,6 @@
 //! One static binary for PID 1, the initramfs stage, the agents, a CNI plugin and modprobe; pid, name and arguments say which it is.
 
+mod agents;
 mod stage1;
 
 use std::ffi::OsStr;
@@ -15,9 +16,9 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = arguments.collect();
     match Path::new(&program).file_name().and_then(OsStr::to_str) {
         Some(name) if name == modules::PROGRAM => return modules::main(&arguments),
-        Some(name) if name == agents::pod_address::PROGRAM => return agents::pod_address::main(),
-        Some(name) if agents::power::PROGRAMS.contains(&name) => {
-            return agents::power::main(name, &arguments);
+        Some(name) if name == node::pod_address::PROGRAM => return node::pod_address::main(),
+        Some(name) if platform::power::PROGRAMS.contains(&name) => {
+            return platform::power::main(name, &arguments);
         }
         _ => {}
     }
@@ -26,12 +27,12 @@ fn main() -> ExitCode {
         _ if std::process::id() == 1 => first_process(&arguments),
         Some((program, rest)) if program == "agent" => agents::main(rest),
         Some((program, [])) if program == "apid" => process::run(apid::run),
-        Some((program, [until])) if program == "debug" => process::run(|| agents::debug::run(until)),
-        Some((program, rest)) if program == "etcd" => agents::etcd::start(rest),
-        Some((program, rest)) if program == "keepalived" => agents::keepalived::main(rest),
-        Some((program, rest)) if program == "kubelet" => agents::kubelet::main(rest),
-        Some((program, rest)) if program == "probe" => agents::probe::main(rest),
-        Some((program, [])) if program == "probed" => process::run(agents::probed::run),
+        Some((program, [until])) if program == "debug" => process::run(|| diagnose::debug::run(until)),
+        Some((program, rest)) if program == "etcd" => etcd::start(rest),
+        Some((program, rest)) if program == "keepalived" => net::keepalived::main(rest),
+        Some((program, rest)) if program == "kubelet" => node::kubelet::main(rest),
+        Some((program, rest)) if program == "probe" => probe::main(rest),
+        Some((program, [])) if program == "probed" => process::run(probe::probed::run),
         Some((program, rest)) if program == "logd" => logd::main(rest),
         Some((program, rest)) if program == "log-forward" => logd::forward::main(rest),
         Some((program, [])) if program == shutdown::UNMOUNT => {

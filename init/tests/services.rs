@@ -8,8 +8,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use agents::probe::ProbeSpec;
 use machine_config::service::{ReadySpec, ServiceSpec, layout};
+use probe::ProbeSpec;
 
 fn specs() -> Vec<(String, ServiceSpec)> {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../profiles/services");

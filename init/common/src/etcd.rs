@@ -5,6 +5,8 @@
 
 use std::net::IpAddr;
 
+use machine_config::proxy::Proxy;
+use machine_config::snapshot_store::SnapshotStore;
 use serde::{Deserialize, Serialize};
 
 pub const SOCKET: &str = "/run/slipway/etcd/socket";
@@ -36,4 +38,11 @@ pub enum EtcdRequest {
     },
     /// Makes the next start of etcd drop all other members.
     Recover,
+}
+
+/// A store for snapshots, and the proxy in front of it.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Destination {
+    pub store: SnapshotStore,
+    pub proxy: Option<Proxy>,
 }

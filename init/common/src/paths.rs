@@ -100,3 +100,7 @@ pub const DEBUG_USED: &str = "/run/slipway/debug/used";
 pub const EARLY_CONFIG: &str = "/state/config/early.toml";
 /// Exists if the machine's disks are encrypted.
 pub const DISK_SECRET: &str = "/run/slipway/storage/secret";
+/// The node's certificate and key for flannel and kube-proxy.
+pub const NODE_PAIR: &str = "/run/slipway/pki/node.pem";
+/// A file for each pod of this machine, named after its address: `NAMESPACE/NAME UID SANDBOX`.
+pub const POD_ADDRESSES: &str = "/run/cni/pods";

@@ -122,12 +122,12 @@ mod tests {
     use std::process::Command;
 
     use image_format::disk::{DATA, DISK_BYTES, PARTITIONS, STATE};
+    use power_cuts::Recorder;
 
     use super::super::content::{self, Content};
     use super::super::partition::finish;
     use super::*;
     use crate::fixture;
-    use power_cuts::Recorder;
 
     const SIZE: u64 = DISK_BYTES + (5 << 30) + 512;
 

@@ -40,22 +40,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+pub use boot_arguments::read as boot_arguments;
+use early::Early;
+pub use host::Host;
 use image_format::disk::{Guids, PARTITIONS};
 use machine_config::MachineConfig;
 use machine_config::service::{Table, TableError};
 use machine_config::volumes::VolumeName;
 use node_common::files::{self, FileError};
 use node_common::{directories, disks, paths};
-
-use early::Early;
 use partition::PartitionError;
 use prepare::Prepared;
-use system_disks::SystemDisks;
-
-pub use boot_arguments::read as boot_arguments;
-pub use host::Host;
 pub use prepare::{Disks, Progress};
 pub use reset::is_reset;
+use system_disks::SystemDisks;
 
 /// Largest services.table.
 const TABLE_MAX: u64 = 1024 * 1024;

@@ -112,10 +112,11 @@ fn clear(disk: &mut impl Disk, at: u64, length: u64) -> io::Result<()> {
 mod tests {
     use std::fs::File;
 
+    use power_cuts::Recorder;
+
     use super::super::content::{self, Content};
     use super::*;
     use crate::fixture;
-    use power_cuts::Recorder;
 
     const SIZE: u64 = 256 << 20;
 

@@ -169,8 +169,9 @@ fn clear_at(disk: &mut impl Disk, places: [u64; 2]) -> io::Result<()> {
 mod tests {
     use std::os::unix::fs::FileExt as _;
 
-    use super::*;
     use power_cuts::Recorder;
+
+    use super::*;
 
     #[test]
     fn a_power_cut_leaves_the_old_or_the_new_record_also_after_a_torn_copy() {

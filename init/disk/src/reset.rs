@@ -151,10 +151,10 @@ mod tests {
     use std::fs::File;
 
     use image_format::disk::{self, DISK_BYTES, Guids};
+    use power_cuts::Recorder;
 
     use super::*;
     use crate::fixture;
-    use power_cuts::Recorder;
 
     fn in_use() -> File {
         let mut disk = tempfile::tempfile().unwrap();

@@ -94,9 +94,10 @@ mod tests {
     use std::os::unix::fs::FileExt;
     use std::process::Command;
 
+    use power_cuts::Recorder;
+
     use super::super::content::{self, Content};
     use super::*;
-    use power_cuts::Recorder;
 
     /// mkfs.xfs refuses less than 300 MB.
     const SIZE: u64 = 320 << 20;

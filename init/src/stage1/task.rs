@@ -13,14 +13,14 @@ use image_format::cmdline::{self, CmdlineError};
 use image_format::verity::{BLOCK_LEN, Superblock};
 use image_format::{Digest, disk, slot};
 use modules::{ModuleError, Modules};
+use node_common::console::{Console, Subject};
+use node_common::monotonic::Monotonic;
+use node_common::{disks, paths};
 use node_sys::mount::{self, Options};
 use node_sys::{dm, loop_device, power};
 
 use super::patience::Patience;
 use super::{boot_disk, medium, slow_drivers, watchdog};
-use node_common::console::{Console, Subject};
-use node_common::monotonic::Monotonic;
-use node_common::{disks, paths};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REBOOT_AFTER: Duration = Duration::from_secs(10);

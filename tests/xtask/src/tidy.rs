@@ -7,8 +7,43 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use walkdir::WalkDir;
 
-/// The clients of clouds are tested against the lab's mocks. No image gets the lab's code.
-const FOR_TESTS: [(&str, &str); 3] = [("agents", "lab"), ("agents", "power-cuts"), ("disk", "power-cuts")];
+/// Allowed in unit tests only, so no image gets the code of the lab's mocks.
+const FOR_TESTS: [(&str, &str); 4] =
+    [("platform", "lab"), ("update", "power-cuts"), ("disk", "power-cuts"), ("provision", "services")];
+
+/// Formats and libraries that every package of `AGENTS` may use.
+const SHARED: &[&str] = &[
+    "image-format",
+    "logd",
+    "machine-config",
+    "modules",
+    "node-api",
+    "node-common",
+    "node-sys",
+    "node-tls",
+    "probe",
+    "runtime",
+    "trust",
+];
+
+/// The subjects on a machine, and the other subjects that each one may use.
+const AGENTS: &[(&str, &[&str])] = &[
+    ("controllers", &["services"]),
+    ("diagnose", &["net"]),
+    ("disk", &[]),
+    ("etcd", &[]),
+    ("net", &["platform"]),
+    ("node", &["controllers"]),
+    ("platform", &[]),
+    ("probe", &[]),
+    ("provision", &["disk", "net", "platform"]),
+    ("runtime", &[]),
+    ("services", &["platform"]),
+    ("update", &["disk", "provision"]),
+];
+
+/// These packages may use all of `AGENTS` and `SHARED`.
+const LINK_AGENTS: [&str; 2] = ["init", "fuzz"];
 
 /// Allowed dependencies between packages of the workspace.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
@@ -55,39 +90,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("image-format", &[]),
     ("serve", &["machine-config", "trust"]),
     ("trust", &[]),
-    (
-        "init",
-        &[
-            "agents",
-            "apid",
-            "image-format",
-            "logd",
-            "machine-config",
-            "modules",
-            "node-api",
-            "node-common",
-            "node-sys",
-            "node-tls",
-            "supervisor",
-            "trust",
-        ],
-    ),
-    (
-        "agents",
-        &[
-            "disk",
-            "image-format",
-            "logd",
-            "machine-config",
-            "modules",
-            "node-api",
-            "node-common",
-            "node-sys",
-            "node-tls",
-            "trust",
-        ],
-    ),
-    ("disk", &["image-format", "machine-config", "modules", "node-api", "node-common", "node-sys", "trust"]),
+    ("init", &["apid", "supervisor"]),
+    ("fixture", &["machine-config", "trust"]),
     ("power-cuts", &["image-format", "node-common"]),
     ("apid", &["logd", "machine-config", "node-api", "node-common", "node-sys", "node-tls", "trust"]),
     ("logd", &["machine-config", "node-common", "node-sys", "node-tls"]),
@@ -101,21 +105,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("pause", &["node-sys"]),
     ("lab", &[]),
     ("e2e", &["image-format", "lab", "machine-config"]),
-    (
-        "fuzz",
-        &[
-            "agents",
-            "apid",
-            "disk",
-            "logd",
-            "machine-config",
-            "node-api",
-            "node-common",
-            "serve",
-            "supervisor",
-            "trust",
-        ],
-    ),
+    ("fuzz", &["apid", "serve", "supervisor"]),
     ("xtask", &["e2e", "image-format", "lab", "machine-config", "trust"]),
 ];
 
@@ -158,7 +148,7 @@ pub fn run(root: &Path) -> Result<()> {
             errors.extend(fragment(&path, &read()?));
         }
     }
-    for &(name, _) in DEPENDENCIES {
+    for name in allowed_dependencies().into_keys() {
         if !names.contains(name) {
             errors.push(format!("tidy: package {name} is in DEPENDENCIES, but not in the checkout"));
         }
@@ -200,6 +190,16 @@ fn source(path: &str, text: &str) -> Vec<String> {
     errors
 }
 
+fn allowed_dependencies() -> BTreeMap<&'static str, Vec<&'static str>> {
+    let agents = AGENTS.iter().map(|(name, subjects)| (*name, [subjects, SHARED].concat()));
+    let mut allowed: BTreeMap<_, _> =
+        DEPENDENCIES.iter().map(|(name, list)| (*name, list.to_vec())).chain(agents).collect();
+    for name in LINK_AGENTS {
+        allowed.entry(name).or_default().extend(AGENTS.iter().map(|(name, _)| name).chain(SHARED));
+    }
+    allowed
+}
+
 /// Checks the dependencies of a package.
 fn manifest(path: &str, text: &str) -> Result<(String, Vec<String>)> {
     let manifest: toml::Table = text.parse().with_context(|| format!("reading {path}"))?;
@@ -208,7 +208,7 @@ fn manifest(path: &str, text: &str) -> Result<(String, Vec<String>)> {
         .and_then(|package| package.get("name")?.as_str())
         .with_context(|| format!("reading {path}: no package name"))?
         .to_owned();
-    let packages: BTreeMap<&str, &[&str]> = DEPENDENCIES.iter().copied().collect();
+    let packages = allowed_dependencies();
     let Some(allowed) = packages.get(name.as_str()) else {
         return Ok((name.clone(), vec![format!("{path}: package {name} is not in DEPENDENCIES of tidy.rs")]));
     };
@@ -218,8 +218,8 @@ fn manifest(path: &str, text: &str) -> Result<(String, Vec<String>)> {
         for dependency in table.keys() {
             // A package may be its own dev-dependency, to enable a feature in tests.
             let ours = packages.contains_key(dependency.as_str()) && *dependency != name;
-            let is_for_tests =
-                section == "dev-dependencies" && FOR_TESTS.contains(&(name.as_str(), dependency.as_str()));
+            let is_for_tests = section == "dev-dependencies"
+                && (dependency == "fixture" || FOR_TESTS.contains(&(name.as_str(), dependency.as_str())));
             if ours && !is_for_tests && !allowed.contains(&dependency.as_str()) {
                 errors.push(format!("{path}: {name} must not depend on {dependency}"));
             }

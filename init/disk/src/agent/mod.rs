@@ -14,7 +14,6 @@ use machine_config::service::Group;
 use node_common::disk_requests::SOCKET;
 use node_common::files::FileError;
 use node_common::notify::Notifier;
-
 use node_common::socket;
 
 pub(crate) use self::period::period;

@@ -73,12 +73,12 @@ pub(super) fn choose<'a>(disks: &'a [Disk], selector: &DiskSelector, record: Opt
 #[cfg(test)]
 mod tests {
     use image_format::disk::Guids;
+    use power_cuts::Recorder;
 
     use super::*;
     use crate::choice::tests::disk;
     use crate::content;
     use crate::partition::{self, Layout};
-    use power_cuts::Recorder;
 
     const OWN: Content = Content::Volume("slipway-etcd", [1; 16]);
 

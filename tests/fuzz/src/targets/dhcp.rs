@@ -4,10 +4,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use agents::network::dhcp::message::{Reply, payload};
-use agents::network::lease::Lease;
-use agents::network::plan::leased;
 use machine_config::machine::{Addressing, Network};
+use net::network::dhcp::message::{Reply, payload};
+use net::network::lease::Lease;
+use net::network::plan::leased;
 
 use crate::input::Input;
 

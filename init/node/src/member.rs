@@ -1,0 +1,208 @@
+//! The agent of a pool's member: joins the cluster before the kubelet starts, and notices when it was removed.
+//!
+//! A kubelet makes a new key for each request, so it cannot prove the member's name. This agent does, and gets the
+//! certificate with which the kubelet requests its own.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use controllers::REQUESTS;
+use controllers::client::{Api, ApiError, Credentials};
+use controllers::pools::{REASON, Roster, SIGNER, SWITCHED_OFF};
+use hyper::StatusCode;
+use machine_config::MachineConfig;
+use machine_config::families::Dual;
+use machine_config::machine::Endpoint;
+use node_common::files::{self, FileError};
+use node_common::notify::Notifier;
+use node_common::paths;
+use node_common::paths::NODE_PAIR;
+use node_tls::Identity;
+use runtime::health;
+use runtime::machine::{self, MachineError};
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+use trust::pki::{PkiError, member};
+
+const JOIN_POLL: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_secs(30);
+/// Polls between two readings of the roster, which grows with the cluster.
+const ROSTER_EVERY: u32 = 20;
+/// The API server may be starting.
+const QUIET_FAILURES: u32 = 10;
+const SIGN_OFF_WITHIN: Duration = Duration::from_secs(3);
+
+#[derive(Debug, thiserror::Error)]
+enum JoinError {
+    #[error("joining the cluster: {0}")]
+    Api(#[from] ApiError),
+    #[error(transparent)]
+    Machine(#[from] MachineError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Pki(#[from] PkiError),
+    #[error("the cluster refuses the pool's token: give this machine the pool's newest config")]
+    Token,
+    #[error("is not a member yet: {0}")]
+    Pending(String),
+    #[error("rebooting, because its Node was removed: {0}")]
+    Reboot(String),
+}
+
+#[derive(Default)]
+struct Agent {
+    /// The path of the request that waits for an answer.
+    request: Option<String>,
+    had_node: bool,
+    polls_until_roster: u32,
+    /// As last seen in the roster.
+    address: Option<Dual<IpAddr>>,
+}
+
+/// Returns only an error.
+pub fn run() -> io::Result<()> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let (mut agent, mut notifier) = (Agent::default(), Notifier::from_environment());
+        let (mut failures, mut is_ready) = (0_u32, false);
+        loop {
+            let outcome = agent.check().await;
+            failures = if outcome.is_ok() { 0 } else { failures.saturating_add(1) };
+            match outcome {
+                Ok(()) if is_ready => notifier.solved("is a member again"),
+                Ok(()) => {
+                    notifier.ready();
+                    is_ready = true;
+                }
+                Err(error) if failures > QUIET_FAILURES => notifier.problem(&error.to_string()),
+                Err(error) => tracing::info!("{error}"),
+            }
+            sleep(if is_ready && agent.had_node { POLL } else { JOIN_POLL }).await;
+        }
+    })
+}
+
+impl Agent {
+    /// A known member writes nothing, because a webhook that waits for this node could refuse it.
+    async fn check(&mut self) -> Result<(), JoinError> {
+        let config = machine::load()?;
+        let (endpoint, name) = (&config.cluster.endpoint, config.header.machine.as_str());
+        let mut node = as_node(endpoint).await?;
+        if let Some(api) = &mut node {
+            self.check_node(api, name).await?;
+            if let Some(left) = self
+                .polls_until_roster
+                .checked_sub(1)
+                .filter(|_| self.address == Some(config.network.address))
+            {
+                self.polls_until_roster = left;
+                return Ok(());
+            }
+            if Roster::read(api).await?.address(name) == Some(config.network.address) {
+                (self.polls_until_roster, self.request) = (ROSTER_EVERY, None);
+                self.address = Some(config.network.address);
+                return Ok(());
+            }
+        }
+        let token = config.parts.worker.as_ref().ok_or(JoinError::Token)?.bootstrap_token.bearer();
+        // A member that was off may have missed a new token.
+        let mut api = connect(endpoint, Credentials::Token(token)).await?.or(node).ok_or(JoinError::Token)?;
+        self.join(&mut api, &config).await
+    }
+
+    async fn check_node(&mut self, api: &mut Api, name: &str) -> Result<(), JoinError> {
+        let Some(node) = api.find_metadata(&format!("/api/v1/nodes/{name}")).await? else {
+            // A kubelet registers only when it starts, and the new Node gets another subnet for pods.
+            let reboot = || health::reboot("its Node was removed".to_owned()).map_err(JoinError::Reboot);
+            return if self.had_node { reboot() } else { Ok(()) };
+        };
+        self.had_node = true;
+        if node.annotations.get(SWITCHED_OFF).is_some_and(|boot| *boot != boot_id()) {
+            match annotate(api, name, None).await {
+                Err(error @ ApiError::Refused { .. }) => {
+                    tracing::warn!(%error, "still counts as switched off")
+                }
+                outcome => outcome?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn join(&mut self, api: &mut Api, config: &MachineConfig) -> Result<(), JoinError> {
+        let (name, (_, key)) = (config.header.machine.as_str(), config.api.pair());
+        let found: Option<Value> = match &self.request {
+            Some(path) => api.find(path).await?,
+            None => None,
+        };
+        let found = found.unwrap_or_default();
+        // Control planes delete old requests.
+        if found.is_null() {
+            let request = STANDARD.encode(member::request(key, name, config.network.address.iter())?);
+            let spec = json!({ "signerName": SIGNER, "request": request, "usages": ["client auth"] });
+            let object = json!({ "metadata": { "generateName": format!("{name}-") }, "spec": spec });
+            self.request = Some(format!("{REQUESTS}/{}", api.create(REQUESTS, &object).await?.metadata.name));
+        }
+        // Also without a certificate: `kubectl certificate approve` admits no member.
+        if found["status"]["conditions"].is_array() {
+            self.request = None;
+        }
+        let Some(certificate) =
+            found["status"]["certificate"].as_str().and_then(|it| STANDARD.decode(it).ok())
+        else {
+            let reason = found["metadata"]["annotations"][REASON].as_str();
+            return Err(JoinError::Pending(reason.unwrap_or("no control plane has answered").to_owned()));
+        };
+        files::replace(Path::new(paths::MEMBER_PAIR), &[&certificate, key.as_bytes()].concat(), 0o600)?;
+        Ok(())
+    }
+}
+
+/// Tells control planes that this member's silence is no fault, so that a pool can shrink by more than half.
+pub(crate) async fn sign_off() {
+    let Some(config) = machine::load_plain().ok().filter(|config| config.header.pool.is_some()) else {
+        return;
+    };
+    let request = async {
+        let Some(mut api) = as_node(&config.cluster.endpoint).await? else { return Ok(()) };
+        annotate(&mut api, config.header.machine.as_str(), Some(boot_id())).await
+    };
+    let late = |_| Err(ApiError::Timeout("signing off".to_owned()));
+    if let Err(error) = timeout(SIGN_OFF_WITHIN, request).await.unwrap_or_else(late) {
+        tracing::warn!(%error, "this member will count as silent");
+    }
+}
+
+async fn annotate(api: &mut Api, node: &str, boot: Option<String>) -> Result<(), ApiError> {
+    api.merge(
+        &format!("/api/v1/nodes/{node}"),
+        &json!({ "metadata": { "annotations": { SWITCHED_OFF: boot } } }),
+    )
+    .await
+}
+
+fn boot_id() -> String {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
+}
+
+/// None without a certificate that the API server accepts.
+async fn as_node(endpoint: &Endpoint) -> Result<Option<Api>, ApiError> {
+    for pair in [NODE_PAIR, paths::MEMBER_PAIR].map(Path::new) {
+        if let Ok(identity) = Identity::load(pair, pair)
+            && let Some(api) = connect(endpoint, Credentials::Certificate(identity)).await?
+        {
+            return Ok(Some(api));
+        }
+    }
+    Ok(None)
+}
+
+async fn connect(endpoint: &Endpoint, credentials: Credentials) -> Result<Option<Api>, ApiError> {
+    match Api::connect_to(&endpoint.host, endpoint.port, credentials).await {
+        Err(ApiError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}

@@ -1,0 +1,4 @@
+//! Obtains, verifies and stores the machine config.
+
+pub mod config;
+pub mod enrol;
