@@ -10,8 +10,6 @@ use machine_config::snapshot_store::SnapshotStore;
 use serde::{Deserialize, Serialize};
 
 pub const SOCKET: &str = "/run/slipway/etcd/socket";
-/// Length of a request or reply without the snapshot.
-pub const LINE_MAX: usize = 64 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

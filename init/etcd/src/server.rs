@@ -1,18 +1,16 @@
 //! Carries out requests of the node API.
 
 use std::fs::{File, Permissions};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufReader, Read};
 use std::os::unix::fs::{PermissionsExt, fchown};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use machine_config::service::Group;
 use node_api::reply::{Etcd, EtcdSnapshot};
-use node_common::etcd::{EtcdRequest, LINE_MAX};
+use node_common::etcd::EtcdRequest;
 use node_common::files;
-use serde::Serialize;
+use node_common::socket;
 
 use super::control::{ControlError, Etcdctl, hex};
 use super::outcome::{Outcome, text};
@@ -25,58 +23,30 @@ const CLIENTS_MAX: usize = 8;
 
 /// Serves each client in a thread of its own.
 pub(super) fn run(listener: &UnixListener) {
-    // Every client's thread holds a clone.
-    let clients = Arc::new(());
-    loop {
-        let Ok((stream, _)) = listener.accept() else {
-            thread::sleep(Duration::from_secs(1));
-            continue;
-        };
-        if Arc::strong_count(&clients) > CLIENTS_MAX {
-            continue;
-        }
-        let client = Arc::clone(&clients);
-        let serve = move || {
-            let _client = client;
-            // An error means that the client has left.
-            let _ = serve(&stream);
-        };
-        let _ = thread::Builder::new().name("client".to_owned()).spawn(serve);
-    }
+    socket::serve_in_threads(listener, STALLED_WITHIN, (CLIENTS_MAX, "requests to etcd"), &serve)
 }
 
 fn serve(stream: &UnixStream) -> io::Result<()> {
-    stream.set_read_timeout(Some(STALLED_WITHIN))?;
-    stream.set_write_timeout(Some(STALLED_WITHIN))?;
     let mut reader = BufReader::new(stream);
-    let mut line = Vec::new();
-    reader.by_ref().take(LINE_MAX as u64).read_until(b'\n', &mut line)?;
-    let request: EtcdRequest = serde_json::from_slice(&line)?;
-    match request {
+    match socket::receive(&mut reader)? {
         EtcdRequest::Snapshot { stored } => {
             let snapshot = snapshot(stored.as_deref());
-            reply(stream, &snapshot)?;
+            socket::send(stream, &snapshot)?;
             if let Ok(snapshot) = snapshot {
                 io::copy(&mut File::open(snapshots::path(&snapshot.name))?, &mut &*stream)?;
             }
             Ok(())
         }
-        EtcdRequest::Upload => reply(stream, &upload(&mut reader).map(|()| state())),
-        EtcdRequest::Status => reply(stream, &Ok(state())),
-        EtcdRequest::Defragment => reply(stream, &defragment().map(|()| state())),
-        EtcdRequest::Lead => reply(stream, &lead().map(|()| state())),
+        EtcdRequest::Upload => socket::send(stream, &upload(&mut reader).map(|()| state())),
+        EtcdRequest::Status => socket::send(stream, &Outcome::Ok(state())),
+        EtcdRequest::Defragment => socket::send(stream, &defragment().map(|()| state())),
+        EtcdRequest::Lead => socket::send(stream, &lead().map(|()| state())),
         EtcdRequest::Remove { name, address } => {
-            reply(stream, &removal::remove(&name, address).map(|()| state()))
+            socket::send(stream, &removal::remove(&name, address).map(|()| state()))
         }
-        EtcdRequest::Recover => reply(stream, &recover::request().map(|()| state())),
-        EtcdRequest::Restore { id } => reply(stream, &request_restore(id).map(|()| state())),
+        EtcdRequest::Recover => socket::send(stream, &recover::request().map(|()| state())),
+        EtcdRequest::Restore { id } => socket::send(stream, &request_restore(id).map(|()| state())),
     }
-}
-
-fn reply<T: Serialize>(mut stream: &UnixStream, outcome: &Outcome<T>) -> io::Result<()> {
-    let mut line = serde_json::to_vec(outcome)?;
-    line.push(b'\n');
-    stream.write_all(&line)
 }
 
 fn state() -> Etcd {

@@ -32,11 +32,8 @@ pub fn run() -> Result<(), FileError> {
     let listener = socket::listen(Path::new(paths::KEXEC_SOCKET), Group::Control)?;
     let mut notifier = Notifier::from_environment();
     notifier.ready();
-    for client in listener.incoming().flatten() {
-        let _ = client.set_read_timeout(Some(Duration::from_secs(5)));
-        if socket::receive::<()>(&mut BufReader::new(&client)).is_err() {
-            continue;
-        }
+    socket::serve(&listener, Duration::from_secs(5), &mut |client| {
+        socket::receive::<()>(&mut BufReader::new(&client))?;
         let outcome = match load() {
             Ok(version) => format!("kexec starts version {version}"),
             Err(error) => {
@@ -47,9 +44,8 @@ pub fn run() -> Result<(), FileError> {
         // The status reaches only the console, and operators ask after the reboot.
         tracing::info!("{outcome}");
         notifier.status(&outcome);
-        let _ = socket::send(&client, &Ok::<(), String>(()));
-    }
-    Ok(())
+        socket::send(&client, &Ok::<(), String>(()))
+    })
 }
 
 /// Returns the version.

@@ -4,8 +4,7 @@
 mod root;
 mod session;
 
-use std::io::{self, BufReader};
-use std::os::unix::net::UnixStream;
+use std::io::BufReader;
 use std::path::Path;
 use std::thread;
 
@@ -31,34 +30,21 @@ pub fn run(until: &str) -> Outcome {
     let listener = socket::listen(Path::new(paths::DEBUG_SOCKET), Group::Inspect)?;
     Notifier::from_environment().ready();
     let mut running: Option<thread::JoinHandle<()>> = None;
-    for client in listener.incoming() {
-        let is_busy = running.as_ref().is_some_and(|session| !session.is_finished());
-        let admit = |request: &DebugRequest| match is_busy {
+    socket::serve(&listener, STALLED_WITHIN, &mut |client| {
+        let mut client = BufReader::new(client);
+        let (name, request): (String, DebugRequest) = socket::receive(&mut client)?;
+        let outcome = match running.as_ref().is_some_and(|session| !session.is_finished()) {
             true => Err("another debug container is running on this machine".to_owned()),
-            false => check(request, until, Timestamp::now().max(built)),
-        };
-        match accept(client?, admit) {
-            Ok(Some((client, request))) => {
-                running = Some(thread::spawn(move || session::run(client, &request)))
+            false => {
+                check(&request, until, Timestamp::now().max(built)).and_then(|()| record(&name, &request))
             }
-            Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "accepting a client"),
+        };
+        socket::send(client.get_ref(), &outcome)?;
+        if outcome.is_ok() {
+            running = Some(thread::spawn(move || session::run(client, &request)));
         }
-    }
-    Ok(())
-}
-
-fn accept(
-    client: UnixStream,
-    admit: impl FnOnce(&DebugRequest) -> Result<(), String>,
-) -> io::Result<Option<(BufReader<UnixStream>, DebugRequest)>> {
-    client.set_read_timeout(Some(STALLED_WITHIN))?;
-    client.set_write_timeout(Some(STALLED_WITHIN))?;
-    let mut client = BufReader::new(client);
-    let (name, request): (String, DebugRequest) = socket::receive(&mut client)?;
-    let outcome = admit(&request).and_then(|()| record(&name, &request));
-    socket::send(client.get_ref(), &outcome)?;
-    Ok(outcome.ok().map(|()| (client, request)))
+        Ok(())
+    })
 }
 
 fn check(request: &DebugRequest, until: Date, now: Timestamp) -> Result<(), String> {

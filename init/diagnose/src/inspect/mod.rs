@@ -23,7 +23,6 @@ use node_common::paths;
 use node_common::socket;
 
 const CLIENTS_MAX: usize = 4;
-const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until an error.
 pub fn run() -> Result<(), FileError> {
@@ -31,41 +30,11 @@ pub fn run() -> Result<(), FileError> {
     let listener = socket::listen(Path::new(paths::INSPECT_SOCKET), Group::Inspect)?;
     notifier.ready();
     thread::spawn(move || console::watch(notifier));
-    let mut clients: Vec<thread::JoinHandle<io::Result<()>>> = Vec::new();
-    loop {
-        let started = listener.accept().and_then(|(client, _)| {
-            clients.retain(|client| !client.is_finished());
-            let is_busy = clients.len() >= CLIENTS_MAX;
-            // An error means that the client has left.
-            match is_busy {
-                true => drop(refuse(&client)),
-                false => clients.push(thread::Builder::new().spawn(move || answer(&client))?),
-            }
-            Ok(())
-        });
-        if let Err(error) = started {
-            tracing::warn!(%error, "accepting a client");
-            thread::sleep(ERROR_PAUSE);
-        }
-    }
-}
-
-fn request(client: &UnixStream) -> io::Result<AgentRequest> {
-    client.set_read_timeout(Some(STALLED_WITHIN))?;
-    client.set_write_timeout(Some(STALLED_WITHIN))?;
-    socket::receive(&mut BufReader::new(client))
-}
-
-fn refuse(client: &UnixStream) -> io::Result<()> {
-    request(client)?;
-    socket::send(
-        client,
-        &Err::<(), _>(format!("{CLIENTS_MAX} probes or captures are running: try again later")),
-    )
+    socket::serve_in_threads(&listener, STALLED_WITHIN, (CLIENTS_MAX, "probes or captures"), &answer)
 }
 
 fn answer(client: &UnixStream) -> io::Result<()> {
-    match request(client)? {
+    match socket::receive(&mut BufReader::new(client))? {
         AgentRequest::Probe(request) => {
             socket::send(client, &probe::all(&request.checks).map(|results| Probes { results }))
         }

@@ -19,25 +19,14 @@ use crate::content::Reset;
 use crate::{Host, host};
 use crate::{observe, own_disk, reset, wipe};
 
-const ERROR_PAUSE: Duration = Duration::from_secs(1);
+const IN_USE_PAUSE: Duration = Duration::from_secs(1);
 
 /// One client at a time: the list of disks waits while a disk is being cleared.
 pub(super) fn serve(host: &Host, listener: &UnixListener, watcher: &Thread) {
-    loop {
-        match listener.accept() {
-            // An error means that the client has left.
-            Ok((client, _)) => drop(answer(host, &client, watcher)),
-            Err(error) => {
-                tracing::warn!(%error, "accepting a client");
-                thread::sleep(ERROR_PAUSE);
-            }
-        }
-    }
+    socket::serve(listener, STALLED_WITHIN, &mut |client| answer(host, &client, watcher))
 }
 
 fn answer(host: &Host, client: &UnixStream, watcher: &Thread) -> io::Result<()> {
-    client.set_read_timeout(Some(STALLED_WITHIN))?;
-    client.set_write_timeout(Some(STALLED_WITHIN))?;
     match socket::receive(&mut BufReader::new(client))? {
         DisksRequest::List => reply(client, &Ok(list(host))),
         DisksRequest::StoreConfig => {
@@ -77,7 +66,7 @@ fn wipe_disk(identity: &Identity) -> Result<(), String> {
     let disk = find(&disks, identity)?;
     if let Some(user) = observe::opener(&observe::sysfs(&disk.path)) {
         // The config agent looks at all disks from time to time.
-        thread::sleep(ERROR_PAUSE);
+        thread::sleep(IN_USE_PAUSE);
         if observe::opener(&observe::sysfs(&disk.path)).is_some() {
             return Err(format!("{} is in use: {user}", disk.path.display()));
         }

@@ -62,7 +62,9 @@ pub(crate) fn ask<T: DeserializeOwned>(request: &Request) -> Result<T, String> {
 pub fn run() -> Outcome {
     files::remove(SOCKET.as_ref())?;
     let (requests, mut listener) = (UnixListener::bind(SOCKET)?, Listener::default());
-    repeat("answering the storage agent", move || answer(&requests.accept()?.0, &mut listener));
+    thread::spawn(move || {
+        socket::serve(&requests, ANSWERS_WITHIN, &mut |client| answer(&client, &mut listener))
+    });
     until_mounted(|| ());
     Ok(())
 }
@@ -71,7 +73,6 @@ fn answer(client: &UnixStream, listener: &mut Listener) -> io::Result<()> {
     fn reply(client: &UnixStream, outcome: Result<impl Serialize, String>) -> io::Result<()> {
         socket::send(client, &outcome)
     }
-    client.set_read_timeout(Some(ANSWERS_WITHIN))?;
     match socket::receive(&mut BufReader::new(client))? {
         Request::Greet(greeting) => {
             listener.show(greeting);

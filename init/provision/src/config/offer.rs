@@ -47,28 +47,11 @@ pub(super) fn listen() -> Result<Receiver<Offer>, FileError> {
 
 fn accept(listener: UnixListener, is_trial: bool, offers: SyncSender<Offer>) {
     thread::spawn(move || {
-        for client in listener.incoming() {
-            match client.and_then(|client| read(client, is_trial)) {
-                Ok(offer) => {
-                    if offers.send(offer).is_err() {
-                        return;
-                    }
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "reading a config from the node API");
-                    // Errors such as a lack of file descriptors last for some time.
-                    thread::sleep(Duration::from_millis(100));
-                }
-            }
-        }
+        socket::serve(&listener, CLIENT_TIMEOUT, &mut |client| {
+            let mut envelope = Vec::new();
+            // A longer one is damaged, so its signature is refused.
+            (&client).take(CONFIG_BYTES_MAX as u64).read_to_end(&mut envelope)?;
+            offers.send(Offer { envelope, is_trial, client }).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        })
     });
-}
-
-fn read(client: UnixStream, is_trial: bool) -> io::Result<Offer> {
-    client.set_read_timeout(Some(CLIENT_TIMEOUT))?;
-    client.set_write_timeout(Some(CLIENT_TIMEOUT))?;
-    let mut envelope = Vec::new();
-    // A longer one is damaged, so its signature is refused.
-    (&client).take(CONFIG_BYTES_MAX as u64).read_to_end(&mut envelope)?;
-    Ok(Offer { envelope, is_trial, client })
 }
