@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{StreamExt as _, stream};
+use kube::objects::{List, Node};
 use machine_config::machine::Cluster;
 use machine_config::{Part, PlainConfig};
 use node_api::Verb;
@@ -16,7 +17,6 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::kubernetes::Kubernetes;
-use crate::kubernetes::objects::{List, Node};
 use crate::node::{Machine, Target};
 use crate::probe;
 use crate::rollout::Fleet;

@@ -1,8 +1,7 @@
 //! Why a pod does not run.
 
 use jiff::Timestamp;
-
-use crate::kubernetes::objects::{self as api, ContainerState, ContainerStatus, Metadata, StateDetails};
+use kube::objects::{self as api, ContainerState, ContainerStatus, Metadata, StateDetails};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pod {
@@ -107,9 +106,10 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::kubernetes::fake;
 
     fn phase_of(status: &Value) -> Phase {
-        phase(&api::of(&json!({ "status": status })))
+        phase(&fake::of(&json!({ "status": status })))
     }
 
     fn containers(first: &Value) -> Value {
@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(phase_of(&json!({ "conditions": unscheduled })), Phase::Starting(expected.to_owned()));
         assert_eq!(phase_of(&json!({ "phase": "Succeeded" })), Phase::Done);
         let deleted = json!({ "metadata": { "deletionTimestamp": "2026-11-21T12:00:00Z" } });
-        assert_eq!(phase(&api::of(&deleted)), Phase::Terminating);
+        assert_eq!(phase(&fake::of(&deleted)), Phase::Terminating);
     }
 
     #[test]
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn the_owner_of_a_replica_set_is_its_deployment() {
         let pod = |kind: &str, name: &str| {
-            api::of(&json!({
+            fake::of(&json!({
                 "labels": { "pod-template-hash": "7b84f5c7fd" },
                 "ownerReferences": [{ "kind": kind, "name": name, "controller": true }],
             }))

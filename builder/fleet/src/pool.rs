@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use hyper::StatusCode;
 use jiff::{SignedDuration, Timestamp};
+use kube::objects::List;
 use machine_config::machine::Header;
 use machine_config::pool::ROSTER;
 use node_api::Verb;
@@ -16,7 +17,6 @@ use serde_json::json;
 
 use crate::changes::shut_down;
 use crate::kubernetes::Kubernetes;
-use crate::kubernetes::objects::List;
 use crate::node::Pools;
 use crate::rollout::Fleet;
 use crate::rollout::fleet::ask;

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fleet::kubernetes::objects::{self, List};
 use fleet::pods::{self, Phase, Pod};
 use indicatif::HumanBytes;
+use kube::objects::{self, List};
 use lab_registry::ImageStore;
 use lab_registry::archive::Archive;
 use lab_registry::room::{self, Before};

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use fleet::kubernetes::objects::{List, Node};
+use kube::objects::{List, Node};
 use lab::LabDir;
 use nix::sys::signal::{SigSet, Signal};
 #[cfg(target_os = "linux")]

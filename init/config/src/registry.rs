@@ -151,6 +151,12 @@ impl HttpUrl {
         split(&self.0).map_or("", |(host, _)| host)
     }
 
+    /// The absolute path of a resource below this URL.
+    #[must_use]
+    pub fn path_of(&self, name: &str) -> String {
+        format!("{}/{name}", format!("/{}", self.path()).trim_end_matches('/'))
+    }
+
     /// Without the leading slash.
     #[must_use]
     pub fn path(&self) -> &str {

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kube::FIELD_MANAGER;
+use kube::objects::Metadata;
 use machine_config::machine::Manifests;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::client::FIELD_MANAGER;
 use super::objects::Object;
-use super::replies::Metadata;
 
 pub(super) const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/slipway-applied";
 /// In place of an unknown UID or digest.

@@ -1,31 +1,20 @@
 //! Deletes the pods of Deployments that the shutdown of their node has ended. Kubernetes would keep 12,500 of them.
 
-use serde::Deserialize;
-
-use super::client::{Api, ApiError};
-use super::replies::{Metadata, Status};
+use kube::objects::Pod;
+use kube::{Api, ApiError};
 
 /// Only pods of Deployments have the label. Other controllers delete their dead pods, or need them.
 const ENDED: &str = "/api/v1/pods?labelSelector=pod-template-hash&fieldSelector=status.phase%21%3DRunning,status.phase%21%3DPending";
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Pod {
-    metadata: Metadata,
-    status: Status,
-}
-
-impl Pod {
-    /// An evicted pod stays, because it tells the operator what its node lacked.
-    fn has_ended_by_shutdown(&self) -> bool {
-        let mut messages = self.status.conditions.iter().filter_map(|condition| condition.message.as_deref());
-        self.metadata.controller() == Some("ReplicaSet")
-            && (self.status.reason == "NodeShutdown" || messages.any(|text| text.contains("node shutdown")))
-    }
+/// An evicted pod stays, because it tells the operator what its node lacked.
+fn has_ended_by_shutdown(pod: &Pod) -> bool {
+    let mut messages = pod.status.conditions.iter().filter_map(|condition| condition.message.as_deref());
+    pod.metadata.controller() == Some("ReplicaSet")
+        && (pod.status.reason == "NodeShutdown" || messages.any(|text| text.contains("node shutdown")))
 }
 
 pub(super) async fn delete(api: &mut Api) -> Result<(), ApiError> {
-    for Pod { metadata, .. } in api.list::<Pod>(ENDED).await?.into_iter().filter(Pod::has_ended_by_shutdown) {
+    for Pod { metadata, .. } in api.list::<Pod>(ENDED).await?.into_iter().filter(has_ended_by_shutdown) {
         let path = format!("/api/v1/namespaces/{}/pods/{}", metadata.namespace, metadata.name);
         let outcome = api.delete_exactly(&path, &metadata.uid).await;
         if api.tolerate(outcome).await?.is_ok() {
@@ -45,9 +34,9 @@ mod tests {
     fn only_pods_that_a_shutdown_has_ended_or_refused_are_deleted() {
         let is_dead = |status: Value| {
             let metadata = json!({ "ownerReferences": [{ "kind": "ReplicaSet", "controller": true }] });
-            serde_json::from_value::<Pod>(json!({ "metadata": metadata, "status": status }))
-                .unwrap()
-                .has_ended_by_shutdown()
+            has_ended_by_shutdown(
+                &serde_json::from_value(json!({ "metadata": metadata, "status": status })).unwrap(),
+            )
         };
         let target = |message| json!({ "conditions": [{ "type": "DisruptionTarget", "status": "True", "message": message }] });
         assert!(is_dead(target("Pod was terminated in response to imminent node shutdown.")));

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use hyper::StatusCode;
+use kube::objects::or_empty;
+use kube::{Api, ApiError, Refusal};
 use serde::Deserialize;
 use serde_json::Value;
-
-use super::client::{Api, ApiError};
-use super::replies::or_empty;
 
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
@@ -46,7 +45,8 @@ impl Discovery {
         let Some(Resource { name: collection, is_namespaced, .. }) = self.known.get(&key) else {
             let request = format!("{kind} {name}");
             let message = format!("the API server does not know {kind} of {version}");
-            return Err(ApiError::Refused { request, status: StatusCode::NOT_FOUND, message });
+            let refusal = Refusal { message, causes: Vec::new(), is_busy: false };
+            return Err(ApiError::Refused { request, status: StatusCode::NOT_FOUND, refusal });
         };
         let namespace = match (is_namespaced, text("/metadata/namespace")) {
             (false, _) => String::new(),

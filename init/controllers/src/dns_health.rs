@@ -1,69 +1,13 @@
 //! Why the cluster's DNS does not answer, from the state of CoreDNS's Deployment and pods. Pure.
 
-use serde::Deserialize;
-
-use super::replies::{List, Metadata};
+use kube::objects::{ContainerStatus, List, Metadata, Pod, Workload};
 
 pub(super) const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/kube-system/deployments/coredns";
 pub(super) const PODS: &str = "/api/v1/namespaces/kube-system/pods?labelSelector=k8s-app%3Dkube-dns&limit=10";
 
-#[derive(Deserialize)]
-pub(super) struct Deployment {
-    spec: Replicas,
-    status: Replicas,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Replicas {
-    replicas: u32,
-    available_replicas: u32,
-}
-
-#[derive(Deserialize)]
-pub(super) struct Pod {
-    metadata: Metadata,
-    spec: PodSpec,
-    status: PodStatus,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct PodSpec {
-    node_name: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct PodStatus {
-    reason: Option<String>,
-    conditions: Vec<Cause>,
-    container_statuses: Vec<ContainerStatus>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct ContainerStatus {
-    state: ContainerState,
-    last_state: ContainerState,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ContainerState {
-    waiting: Cause,
-    terminated: Cause,
-}
-
-#[derive(Default, Deserialize)]
-struct Cause {
-    reason: Option<String>,
-    message: Option<String>,
-}
-
 /// Whether no pod answers, although there should be some.
-pub(super) fn is_down(deployment: &Deployment) -> bool {
-    deployment.spec.replicas > 0 && deployment.status.available_replicas == 0
+pub(super) fn is_down(deployment: &Workload) -> bool {
+    deployment.spec.replicas > Some(0) && deployment.status.available_replicas == 0
 }
 
 /// Returns the state of each pod.
@@ -78,13 +22,15 @@ fn state(Pod { metadata: Metadata { name, .. }, spec, status }: &Pod) -> String 
         return format!("{name} has no node: {}", why.unwrap_or("not scheduled yet"));
     };
     let none = ContainerStatus::default();
-    let ContainerStatus { state, last_state } = status.container_statuses.first().unwrap_or(&none);
-    let reason =
-        state.waiting.reason.as_ref().or(state.terminated.reason.as_ref()).or(status.reason.as_ref());
-    let reason = reason.map_or("not ready", String::as_str);
+    let ContainerStatus { state, last_state, .. } = status.container_statuses.first().unwrap_or(&none);
+    let reasons = state.waiting.iter().chain(&state.terminated).map(|it| &it.reason).chain([&status.reason]);
+    let reason = reasons.map(String::as_str).find(|reason| !reason.is_empty()).unwrap_or("not ready");
     // The last line of the log has the error.
-    let message = last_state.terminated.message.as_ref().or(state.waiting.message.as_ref());
-    let error = message.and_then(|text| text.trim().lines().next_back());
+    let error = last_state
+        .terminated
+        .iter()
+        .chain(&state.waiting)
+        .find_map(|it| it.message.trim().lines().next_back());
     format!("{name} on {node}: {reason}{}", error.map(|text| format!(": {text}")).unwrap_or_default())
 }
 
@@ -116,7 +62,7 @@ mod tests {
         let pending = json!({
             "metadata": { "name": "coredns-b" },
             "spec": {},
-            "status": { "conditions": [{ "type": "PodScheduled", "message": "0/1 nodes are available" }] },
+            "status": { "conditions": [{ "type": "PodScheduled", "status": "False", "message": "0/1 nodes are available" }] },
         });
         assert_eq!(
             reasons(&from_value(json!({ "items": [crashing, pending] })).unwrap()),

@@ -1,14 +1,12 @@
 //! Changes the key that encrypts Secrets in etcd.
 
 use hyper::StatusCode;
+use kube::objects::{ConfigMap, Object as Found};
+use kube::{Api, ApiError};
 use machine_config::encryption::EncryptionKeys;
 use serde_json::{Value, json};
 use services::encryption;
 use sha2::{Digest, Sha256};
-
-use super::client::{Api, ApiError};
-use super::objects::Object;
-use super::replies::{ConfigMap, Found};
 
 /// Has the digest of the file that the API server loaded last.
 const METRIC: &str = "apiserver_encryption_config_controller_last_config_info";
@@ -31,7 +29,7 @@ pub(super) async fn complete(api: &mut Api, machine: &str, keys: &EncryptionKeys
     rewrite_secrets(api).await?;
     let metadata = json!({ "name": "slipway-encryption", "namespace": "kube-system" });
     let body = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata });
-    api.apply(&Object { path: RECORD.to_owned(), body, editable: None }).await?;
+    api.apply(RECORD, &body, true).await?;
     api.merge(RECORD, &json!({ "data": { machine: number } })).await.map(|()| true)
 }
 

@@ -3,10 +3,9 @@
 //! API servers only add CAs to it. They write it again after it has been deleted, and then without the old CAs.
 
 use hyper::StatusCode;
+use kube::objects::ConfigMap;
+use kube::{Api, ApiError};
 use machine_config::machine::ControlPlaneConfig;
-
-use super::client::{Api, ApiError};
-use super::replies::ConfigMap;
 
 const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use jiff::{SignedDuration, Timestamp};
+use kube::{Api, ApiError};
 use machine_config::machine::{BootstrapToken, Cluster, ControlPlaneConfig};
 use machine_config::{MachineConfig, MachineName};
 use node_api::reply::Applicant;
@@ -23,7 +24,6 @@ use tokio::time::{Instant, sleep};
 use trust::pki::{Authority, PkiError, Validity};
 
 use super::approval::{Approval, Decision, DenialReason, Heartbeats, Table, decide, with_certificate};
-use super::client::{Api, ApiError};
 use super::pools::admission::{Claim, Obstacle, admit};
 use super::pools::{REASON, Roster};
 use super::task::{POLL, REPORT_AFTER, RETRY_DELAY, SESSION};
@@ -91,8 +91,8 @@ impl<'a> Joining<'a> {
     /// Each session uses the agent's current certificate.
     async fn session(&mut self, last_success: &mut Instant) -> Result<(), ApiError> {
         let started = Instant::now();
-        let mut api = Api::connect().await?;
-        let mut watch = Api::connect().await?.watch(REQUESTS).await?;
+        let mut api = runtime::api::local().await?;
+        let mut watch = runtime::api::local().await?.watch(REQUESTS).await?;
         while started.elapsed() < SESSION {
             let was_blocked = std::mem::take(&mut self.is_blocked);
             self.approve_certificates(&mut api).await?;
@@ -162,7 +162,7 @@ impl<'a> Joining<'a> {
     /// it starts later, and nodes wait for their certificates.
     async fn approve(&mut self, api: &mut Api, name: &str) -> Result<Option<DenialReason>, ApiError> {
         let csr = match api.get(&format!("{REQUESTS}/{name}")).await {
-            Err(ApiError::TooLong(_)) => return Ok(Some(DenialReason::TooLong)),
+            Err(ApiError::TooLong(..)) => return Ok(Some(DenialReason::TooLong)),
             Err(ApiError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(None),
             outcome => outcome?,
         };

@@ -6,33 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kube::objects::{Metadata, Node};
 use machine_config::machine::{Cluster, Machine};
 use machine_config::node_label::Taint;
 use machine_config::{MachineName, Part};
 use runtime::machine::taint_object;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
-
-use super::replies::Metadata;
 
 const SERIAL: &str = "slipway-config-serial";
 /// The keys of the labels from the config, with commas between them.
 const LABELS: &str = "slipway-labels";
 /// The taints from the config, with commas between them.
 const TAINTS: &str = "slipway-taints";
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Node {
-    metadata: Metadata,
-    spec: NodeSpec,
-}
-
-#[derive(Debug, Deserialize)]
-struct NodeSpec {
-    /// Untyped, because a patch must repeat all fields of other clients' taints.
-    #[serde(default)]
-    taints: Vec<Value>,
-}
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Correction {
@@ -196,7 +181,14 @@ mod tests {
             json!({ "key": "old", "effect": "NoExecute" }),
             not_ready.clone(),
         ];
-        let patch = taint_patch(&cluster.machines[3], &Node { metadata, spec: NodeSpec { taints } });
+        let patch = taint_patch(
+            &cluster.machines[3],
+            &Node {
+                metadata,
+                spec: kube::objects::NodeSpec { taints, ..Default::default() },
+                ..Node::default()
+            },
+        );
         let new = json!({ "key": "gpu", "value": "new", "effect": "NoSchedule" });
         assert_eq!(patch["spec"]["taints"], json!([not_ready, new]));
         assert_eq!(patch["metadata"]["annotations"][TAINTS], "gpu=new:NoSchedule");

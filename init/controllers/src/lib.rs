@@ -5,7 +5,6 @@
 mod addons;
 mod applied;
 mod approval;
-pub mod client;
 mod dead_pods;
 mod discovery;
 mod dns_health;
@@ -20,10 +19,8 @@ mod nfs_policy;
 mod objects;
 mod out_of_service;
 pub mod pools;
-pub(crate) mod replies;
 mod task;
 mod wanted;
 
-pub use client::ApiError;
 pub use joining::REQUESTS;
 pub use task::{ClusterAgentError, run};

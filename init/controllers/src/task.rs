@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use kube::{Api, ApiError};
 use machine_config::machine::ControlPlaneConfig;
 use machine_config::{MachineConfig, RoleName};
 use node_common::files;
@@ -19,7 +20,6 @@ use runtime::machine::{self, MachineError};
 use tokio::time::{Instant, sleep};
 use trust::pki::PkiError;
 
-use super::client::{Api, ApiError};
 use super::extras::Extras;
 use super::joining::Joining;
 use super::labels::{Correction, corrections, taint_patch};
@@ -127,7 +127,7 @@ impl<'a> Upkeep<'a> {
         self.refusals.clear();
         let mut objects = objects::all(&self.config, &self.plane, &resolvers());
         self.extras.change_base(&mut objects);
-        let mut api = self.apply(&objects, Api::connect().await?).await?;
+        let mut api = self.apply(&objects, runtime::api::local().await?).await?;
         let refused = self.refusals.len();
         tracing::info!(objects = objects.len(), refused, took_ms = started.elapsed().as_millis(), "applied");
         self.notifier.borrow().ready();
@@ -178,7 +178,7 @@ impl<'a> Upkeep<'a> {
     /// Applies all objects that the API server accepts. Returns a connection that works.
     async fn apply(&mut self, objects: &[Object], mut api: Api) -> Result<Api, ApiError> {
         for object in objects {
-            self.refusals.extend(api.offer(object).await?);
+            self.refusals.extend(object.offer(&mut api).await?);
         }
         Ok(api)
     }

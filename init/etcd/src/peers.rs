@@ -3,34 +3,33 @@
 //! The question is the same that etcd asks: `GET /members`. A machine without data answers with an empty list. It answers
 //! with an error if the other machine's config names other members: both could found a cluster.
 
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use futures_util::future::select;
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
 use node_common::paths;
+use node_http::{Server, server};
 use node_tls::{Identity, TlsError, client_config, server_config};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, StreamOwned};
+use rustls::ClientConfig;
+use tokio::sync::Notify;
+use tokio_rustls::TlsAcceptor;
 
 use super::control::Member;
 use super::decision::Peer;
 
-/// For connecting, and for each read and write.
+/// For connecting, the handshake and the request each.
 const STEP: Duration = Duration::from_secs(2);
-const ACCEPT_POLL: Duration = Duration::from_millis(50);
-/// Members that have started connect several times a second.
-const CLIENTS_MAX: usize = 32;
-const REQUEST_MAX: usize = 4 * 1024;
-const ANSWER_MAX: u64 = 256 * 1024;
-/// The status of a member without its data.
-const GONE: &str = "410 Gone";
+const ANSWER_MAX: usize = 256 * 1024;
 /// The members that the asking machine's config names.
-const NAMED: &str = "Named-Members: ";
+const NAMED: &str = "named-members";
 
 fn pki(name: &str) -> PathBuf {
     PathBuf::from(paths::PKI).join(name)
@@ -47,48 +46,22 @@ pub(super) fn client() -> Result<Arc<ClientConfig>, TlsError> {
 /// Asks the member at `address`. `named` are the members in this machine's config, and `founders` their IDs in a new
 /// cluster.
 pub(super) fn ask(address: SocketAddr, tls: &Arc<ClientConfig>, named: &str, founders: &[u64]) -> Peer {
-    match get(address, tls, named) {
-        Ok(answer) => parse(&answer, founders),
-        Err(error) => {
-            tracing::debug!(%address, %error, "no answer from the member");
-            Peer::Silent
-        }
+    let tls = Some((address.ip().to_string(), Arc::clone(tls)));
+    let server = Server { address: address.to_string(), tls, timeout: STEP };
+    let request = Request::get("/members").header(NAMED, named);
+    match node_http::block_on(async { server.connect().await?.fetch(request, Vec::new(), ANSWER_MAX).await })
+    {
+        Ok(Ok((status, body))) => parse(status, &body, founders),
+        _ => Peer::Silent,
     }
 }
 
-fn get(address: SocketAddr, tls: &Arc<ClientConfig>, named: &str) -> io::Result<String> {
-    let stream = connect(address)?;
-    let session =
-        ClientConnection::new(Arc::clone(tls), ServerName::from(address.ip())).map_err(io::Error::other)?;
-    let mut stream = StreamOwned::new(session, stream);
-    write!(stream, "GET /members HTTP/1.0\r\nHost: {address}\r\n{NAMED}{named}\r\n\r\n")?;
-    let mut answer = Vec::new();
-    match stream.take(ANSWER_MAX).read_to_end(&mut answer) {
-        // The member may close the connection without a notification of TLS.
-        Err(error) if answer.is_empty() => Err(error),
-        _ => String::from_utf8(answer).map_err(io::Error::other),
-    }
-}
-
-fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, STEP)?;
-    set_timeouts(&stream)?;
-    Ok(stream)
-}
-
-fn set_timeouts(stream: &TcpStream) -> io::Result<()> {
-    stream.set_read_timeout(Some(STEP))?;
-    stream.set_write_timeout(Some(STEP))
-}
-
-fn parse(answer: &str, founders: &[u64]) -> Peer {
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
-    let status = head.split(' ').nth(1);
-    if status.is_some_and(|status| GONE.starts_with(status)) {
+fn parse(status: StatusCode, body: &[u8], founders: &[u64]) -> Peer {
+    if status == StatusCode::GONE {
         return Peer::DataLost;
     }
-    let members: Vec<Member> = match serde_json::from_str(body) {
-        Ok(members) if status == Some("200") => members,
+    let members: Vec<Member> = match serde_json::from_slice(body) {
+        Ok(members) if status == StatusCode::OK => members,
         _ => return Peer::Silent,
     };
     if members.is_empty() {
@@ -109,41 +82,34 @@ pub(super) fn founder_id(peer_url: &str, cluster_token: &str) -> u64 {
 /// Answers other members until it is dropped, or this process becomes etcd.
 #[derive(Debug)]
 pub(super) struct Responder {
-    stop: Arc<AtomicBool>,
+    stop: Arc<Notify>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Responder {
     pub(super) fn start(address: SocketAddr, was_member: bool, named: &str) -> Result<Self, StartAnswering> {
         let tls = Arc::new(server_config(&pki("etcd-ca.crt"), identity()?)?);
-        let listen = || -> io::Result<TcpListener> {
-            let listener = TcpListener::bind(address)?;
-            listener.set_nonblocking(true)?;
-            Ok(listener)
-        };
-        let listener = listen().map_err(|source| StartAnswering::Listen { address, source })?;
-        let named: Arc<str> = named.into();
-        let stop = Arc::new(AtomicBool::new(false));
+        let started = TcpListener::bind(address)
+            .and_then(|listener| Self::on(listener, tls.into(), was_member, named.to_owned()));
+        started.map_err(|source| StartAnswering::Listen { address, source })
+    }
+
+    fn on(listener: TcpListener, tls: TlsAcceptor, was_member: bool, named: String) -> io::Result<Self> {
+        listener.set_nonblocking(true)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
+        let stop = Arc::new(Notify::new());
         let stopped = Arc::clone(&stop);
         let thread = thread::spawn(move || {
-            // Every client's thread holds a clone.
-            let clients = Arc::new(());
-            while !stopped.load(Ordering::Relaxed) {
-                match listener.accept() {
-                    Ok((stream, _)) if Arc::strong_count(&clients) <= CLIENTS_MAX => {
-                        let (client, tls, named) =
-                            (Arc::clone(&clients), Arc::clone(&tls), Arc::clone(&named));
-                        let serve = move || {
-                            let _client = client;
-                            // An error means that the client has left.
-                            let _ = reply(stream, &tls, was_member, &named);
-                        };
-                        let _ = thread::Builder::new().name("peer".to_owned()).spawn(serve);
-                    }
-                    Ok(_) => {}
-                    Err(_) => thread::sleep(ACCEPT_POLL),
-                }
-            }
+            let reply = async |request| (status(&request, was_member, &named), b"[]".to_vec());
+            let converse = async |client| {
+                server::answer(tls.accept(client).await?, &|request| Box::pin(reply(request)))
+                    .await
+                    .map(|()| false)
+            };
+            let serving =
+                async { server::accept(&listener, 2 * STEP, &|client| Box::pin(converse(client))).await };
+            runtime.block_on(select(pin!(serving), pin!(stopped.notified())));
         });
         Ok(Self { stop, thread: Some(thread) })
     }
@@ -151,7 +117,7 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.stop.notify_one();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -166,29 +132,13 @@ pub(super) enum StartAnswering {
     Listen { address: SocketAddr, source: io::Error },
 }
 
-fn reply(stream: TcpStream, tls: &Arc<ServerConfig>, was_member: bool, named: &str) -> io::Result<()> {
-    set_timeouts(&stream)?;
-    let session = ServerConnection::new(Arc::clone(tls)).map_err(io::Error::other)?;
-    let mut stream = StreamOwned::new(session, stream);
-    let (mut request, mut chunk) = (Vec::new(), [0; 512]);
-    // A body may follow the head.
-    while !request.windows(4).any(|end| end == b"\r\n\r\n") && request.len() < REQUEST_MAX {
-        match stream.read(&mut chunk)? {
-            0 => break,
-            n => request.extend_from_slice(chunk.get(..n).unwrap_or_default()),
-        }
+fn status(request: &Request<Incoming>, was_member: bool, named: &str) -> StatusCode {
+    // etcd itself names no members.
+    match request.headers().get(NAMED) {
+        _ if was_member => StatusCode::GONE,
+        Some(other) if other != named => StatusCode::CONFLICT,
+        _ => StatusCode::OK,
     }
-    let request = String::from_utf8_lossy(&request);
-    // etcd itself names none.
-    let other = request.lines().find_map(|line| line.strip_prefix(NAMED)).filter(|other| *other != named);
-    let status = match other {
-        _ if was_member => GONE,
-        Some(_) => "409 Conflict",
-        None => "200 OK",
-    };
-    write!(stream, "HTTP/1.1 {status}\r\nContent-Length: 2\r\nConnection: close\r\n\r\n[]")?;
-    stream.conn.send_close_notify();
-    stream.flush()
 }
 
 #[cfg(test)]
@@ -197,19 +147,20 @@ mod tests {
 
     /// An answer of etcd 3.6 to `GET /members`.
     fn etcd(client_urls: &str) -> String {
-        let head = "HTTP/1.0 200 OK\r\nX-Etcd-Cluster-Id: cdf818194e3a8c32\r\n\r\n";
-        format!(
-            "{head}[{{\"id\":7,\"peerURLs\":[\"https://10.0.0.1:2380\"],\"name\":\"e1\"{client_urls}}}]\n"
-        )
+        format!("[{{\"id\":7,\"peerURLs\":[\"https://10.0.0.1:2380\"],\"name\":\"e1\"{client_urls}}}]\n")
     }
 
     #[test]
     fn a_cluster_is_new_until_a_founder_has_published_its_address() {
-        let has_data = |client_urls: &str, founders: &[u64]| match parse(&etcd(client_urls), founders) {
+        let has_data = |client_urls: &str, founders: &[u64]| match parse(
+            StatusCode::OK,
+            etcd(client_urls).as_bytes(),
+            founders,
+        ) {
             Peer::HasData(members) => members[0].name == "e1",
             _ => false,
         };
-        assert_eq!(parse(&etcd(""), &[7]), Peer::Founding);
+        assert_eq!(parse(StatusCode::OK, etcd("").as_bytes(), &[7]), Peer::Founding);
         assert!(has_data(",\"clientURLs\":[\"https://10.0.0.1:2379\"]", &[7]));
         assert!(has_data("", &[8]), "a restored cluster");
         assert!(has_data("", &[7, 8]), "a cluster that does not know this machine yet");
@@ -247,15 +198,17 @@ mod tests {
         let client = Arc::new(client_config(&authority, Some(load())).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        thread::spawn(move || {
-            for was_member in [false, false, true] {
-                reply(listener.accept().unwrap().0, &server, was_member, "e1,e2").unwrap();
-            }
-        });
+        let respond = |listener, was_member| {
+            Responder::on(listener, Arc::clone(&server).into(), was_member, "e1,e2".to_owned()).unwrap()
+        };
+        let blank = respond(listener.try_clone().unwrap(), false);
         let ask = |named: &str| ask(address, &client, named, &[]);
         assert_eq!(ask("e1,e2"), Peer::Blank);
         assert_eq!(ask("e1,e2,e3"), Peer::Silent, "the configs name different members");
+        drop(blank);
+        let former = respond(listener, true);
         assert_eq!(ask("e1,e2,e3"), Peer::DataLost);
+        drop(former);
         assert_eq!(ask("e1,e2"), Peer::Silent);
     }
 }

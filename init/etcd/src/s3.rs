@@ -2,26 +2,35 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _};
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::{StreamExt as _, stream};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
+use hyper::{Request, StatusCode};
 use image_format::Digest;
 use jiff::Timestamp;
 use machine_config::snapshot_store::SnapshotStore;
 use md5::{Digest as _, Md5};
 use node_common::etcd::Destination;
 use node_common::text::hex;
+use node_http::HttpError;
 use ring::hmac;
-use ureq::Agent;
-use ureq::http::{StatusCode, Uri};
-use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 /// For a whole upload. A snapshot has at most 4 GiB.
 const DEADLINE: Duration = Duration::from_hours(1);
 const STALLED_WITHIN: Duration = Duration::from_mins(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-const ANSWER_MAX: u64 = 64 * 1024;
+const ANSWER_MAX: usize = 64 * 1024;
+/// Not every store answers `Expect: 100-continue`.
+const CONTINUE_WITHIN: Duration = Duration::from_secs(1);
+const CHUNK_BYTES: u64 = 64 * 1024;
 
 const SIGNED_HEADERS: &str = "host;x-amz-content-sha256;x-amz-date";
 /// The store compares `content-md5`.
@@ -30,52 +39,73 @@ const PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UploadError {
     #[error(transparent)]
-    Http(#[from] ureq::Error),
+    Http(#[from] HttpError),
+    #[error("sending the snapshot: {0}")]
+    Send(io::Error),
     #[error("reading the snapshot: {0}")]
     Read(#[from] io::Error),
     #[error("{status}: {why}")]
     Refused { status: StatusCode, why: String },
 }
 
-pub(super) fn upload(
+pub(super) fn upload(destination: &Destination, name: &str, file: &File) -> Result<(), UploadError> {
+    let upload = async { timeout(DEADLINE, put(destination, name, file)).await };
+    node_http::block_on(upload).and_then(|outcome| Ok(outcome?)).map_err(UploadError::Send)?
+}
+
+async fn put(
     Destination { store, proxy }: &Destination,
     name: &str,
     mut file: &File,
 ) -> Result<(), UploadError> {
     let checksum = checksum(file)?;
     file.rewind()?;
-    let tls = TlsConfig::builder().root_certs(authorities(store)?).build();
-    let agent: Agent = Agent::config_builder()
-        .tls_config(tls)
-        .proxy(proxy.as_ref().map(|proxy| ureq::Proxy::new(&proxy.secret_url())).transpose()?)
-        .timeout_global(Some(DEADLINE))
-        .timeout_connect(Some(CONNECT_TIMEOUT))
-        .timeout_per_write(Some(STALLED_WITHIN))
-        .timeout_per_read(Some(STALLED_WITHIN))
-        // The signature is for one host.
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .build()
-        .into();
-    let url = format!("{}/{name}", store.url.as_str().trim_end_matches('/'));
-    let url = Uri::try_from(url).map_err(|error| ureq::Error::Http(error.into()))?;
-    let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
-    let mut answer = agent
-        .put(&url)
+    let ca = store.ca.as_ref().map(|ca| ca.as_pem());
+    let mut connection = node_http::connect(&store.url, ca, proxy.as_ref(), CONNECT_TIMEOUT).await?;
+    let (path, time) = (store.url.path_of(name), Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string());
+    let may_continue = Arc::new(Notify::new());
+    let mut request = Request::put(&path)
         .header("host", store.url.host())
+        .header("content-length", file.metadata()?.len())
         .header("x-amz-content-sha256", PAYLOAD)
         .header("x-amz-date", &time)
         // Buckets with Object Lock refuse uploads without a checksum. All stores know this one.
         .header("content-md5", checksum)
-        .header("authorization", authorization(store, url.path(), &time))
+        .header("authorization", authorization(store, &path, &time))
         // The store refuses a wrong signature before the upload, and not by closing the connection.
         .header("expect", "100-continue")
-        .send(file)?;
-    if answer.status().is_success() {
+        .body(chunks(file.try_clone()?, Arc::clone(&may_continue)))
+        .map_err(|error| UploadError::Send(io::Error::other(error)))?;
+    hyper::ext::on_informational(&mut request, move |_| may_continue.notify_one());
+    let mut sending = pin!(connection.send(request));
+    let answer = loop {
+        // The body's clone of the file shares this position.
+        let sent = file.stream_position()?;
+        match timeout(STALLED_WITHIN, &mut sending).await {
+            Err(_) if file.stream_position()? > sent => {}
+            outcome => break outcome.unwrap_or_else(|late| Err(late.into())).map_err(UploadError::Send)?,
+        }
+    };
+    let status = answer.status();
+    if status.is_success() {
         return Ok(());
     }
-    let text = answer.body_mut().with_config().limit(ANSWER_MAX).read_to_string().unwrap_or_default();
-    Err(UploadError::Refused { status: answer.status(), why: reason(&text) })
+    let text = timeout(STALLED_WITHIN, node_http::read(answer.into_body(), ANSWER_MAX)).await;
+    let text = text.ok().and_then(Result::ok).unwrap_or_default();
+    Err(UploadError::Refused { status, why: reason(&String::from_utf8_lossy(&text)) })
+}
+
+fn chunks(file: File, may_continue: Arc<Notify>) -> node_http::Body {
+    let chunks = std::iter::from_fn(move || {
+        let mut chunk = Vec::new();
+        let read = (&file).take(CHUNK_BYTES).read_to_end(&mut chunk);
+        read.map(|length| (length > 0).then(|| Frame::data(chunk.into()))).transpose()
+    });
+    let start = async move {
+        let _ = timeout(CONTINUE_WITHIN, may_continue.notified()).await;
+        stream::iter(chunks)
+    };
+    StreamBody::new(stream::once(start).flatten()).boxed_unsync()
 }
 
 /// The value of the header `content-md5` (RFC 1864).
@@ -83,17 +113,6 @@ fn checksum(mut content: impl Read) -> io::Result<String> {
     let mut digest = Md5::new();
     io::copy(&mut content, &mut digest)?;
     Ok(STANDARD.encode(digest.finalize()))
-}
-
-fn authorities(store: &SnapshotStore) -> Result<RootCerts, ureq::Error> {
-    let Some(ca) = &store.ca else { return Ok(RootCerts::WebPki) };
-    let mut certificates = Vec::new();
-    for item in parse_pem(ca.as_pem().as_bytes()) {
-        if let PemItem::Certificate(certificate) = item? {
-            certificates.push(certificate);
-        }
-    }
-    Ok(certificates.into())
 }
 
 /// The value of the header `authorization` for a `PUT` request.
@@ -152,6 +171,35 @@ mod tests {
             SignedHeaders=host;x-amz-content-sha256;x-amz-date, \
             Signature=8eebc760436287ef47353ad4d6b099a8efb8bc0be4c28fadf5d7ee34f2be25d8";
         assert_eq!(signed, expected);
+    }
+
+    #[test]
+    fn a_whole_snapshot_passes_a_proxy_and_a_store_that_ignores_expect() {
+        use std::io::{BufRead as _, BufReader, Write as _};
+
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy =
+            format!("url = 'http://{}'\nusername = 'a'\npassword = 'b@'", listener.local_addr().unwrap());
+        let (content, mut file) = (b"snapshot\n".repeat(100_000), tempfile::tempfile().unwrap());
+        file.write_all(&content).and_then(|()| file.rewind()).unwrap();
+        let destination = Destination {
+            store: store("http://s3.example/b/"),
+            proxy: Some(toml::from_str(&proxy).unwrap()),
+        };
+        let uploading = std::thread::spawn(move || upload(&destination, "1.db", &file));
+        let mut client = BufReader::new(listener.accept().unwrap().0);
+        for (line, header, body) in [
+            ("CONNECT s3.example:80 HTTP/1.1", "Proxy-Authorization: Basic YTpiQA==", &[][..]),
+            ("PUT /b/1.db HTTP/1.1", "Content-Length: 900000", &content),
+        ] {
+            let head: Vec<String> =
+                client.by_ref().lines().map(Result::unwrap).take_while(|it| !it.is_empty()).collect();
+            let mut received = vec![0; body.len()];
+            client.read_exact(&mut received).unwrap();
+            assert!(head[0] == line && head.iter().any(|it| it == header) && received == body, "{head:?}");
+            client.get_mut().write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+        }
+        uploading.join().unwrap().unwrap();
     }
 
     #[test]

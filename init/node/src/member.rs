@@ -11,17 +11,19 @@ use std::{fs, io};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use controllers::REQUESTS;
-use controllers::client::{Api, ApiError, Credentials};
 use controllers::pools::{REASON, Roster, SIGNER, SWITCHED_OFF};
 use hyper::StatusCode;
+use kube::{Api, ApiError};
 use machine_config::MachineConfig;
 use machine_config::families::Dual;
+use machine_config::host::url_host;
 use machine_config::machine::Endpoint;
 use node_common::files::{self, FileError};
 use node_common::notify::Notifier;
 use node_common::paths;
 use node_common::paths::NODE_PAIR;
 use node_tls::Identity;
+use runtime::api::Credentials;
 use runtime::health;
 use runtime::machine::{self, MachineError};
 use serde_json::{Value, json};
@@ -201,8 +203,11 @@ async fn as_node(endpoint: &Endpoint) -> Result<Option<Api>, ApiError> {
 }
 
 async fn connect(endpoint: &Endpoint, credentials: Credentials) -> Result<Option<Api>, ApiError> {
-    match Api::connect_to(&endpoint.host, endpoint.port, credentials).await {
+    let mut api =
+        runtime::api::connect(&format!("{}:{}", url_host(&endpoint.host), endpoint.port), credentials)
+            .await?;
+    match api.check_ready().await {
         Err(ApiError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => Ok(None),
-        outcome => outcome.map(Some),
+        outcome => outcome.map(|()| Some(api)),
     }
 }

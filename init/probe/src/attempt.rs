@@ -1,26 +1,22 @@
 //! Runs a probe once. Files are read each time, because they may not exist yet at the first attempt.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use machine_config::host::bare_host;
+use hyper::{Request, StatusCode};
+use node_http::Server;
 use node_tls::{Identity, TlsError, client_config};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, StreamOwned};
+use rustls::ClientConfig;
 
 use super::spec::{ProbeSpec, TlsFiles, Url};
 
-/// For connecting, writing and reading each.
+/// For connecting, the handshake and the request each.
 const STEP: Duration = Duration::from_secs(2);
-/// Enough for the status line.
-const ANSWER_MAX: usize = 1024;
-/// Of a document, such as a page of pods.
-const DOCUMENT_MAX: u64 = 2 * 1024 * 1024;
 /// Programs have up to 100 MB, and system calls are slow in a lab.
 const READ_AT_ONCE: usize = 256 * 1024;
 
@@ -38,10 +34,7 @@ pub enum ProbeError {
 
 pub fn run(spec: &ProbeSpec) -> Result<(), ProbeError> {
     match spec {
-        ProbeSpec::Http(urls) => any(urls, |url| {
-            let stream = connect(&url.host, url.port)?;
-            request(stream, url, None)
-        }),
+        ProbeSpec::Http(urls) => any(urls, |url| request(url, None, None)),
         ProbeSpec::Https { urls, tls } => any(urls, |url| https(url, tls)),
         ProbeSpec::Tcp(targets) => {
             any(targets, |target| first_address(target).and_then(|at| dial(&at, target)).map(drop))
@@ -54,23 +47,6 @@ pub fn run(spec: &ProbeSpec) -> Result<(), ProbeError> {
             if found.len() > 0 { Ok(()) } else { Err(ProbeError::Empty(path.clone())) }
         }
     }
-}
-
-/// Returns the document of an HTTPS probe.
-pub fn fetch(method: &str, spec: &ProbeSpec) -> Result<Vec<u8>, ProbeError> {
-    let ProbeSpec::Https { urls, tls } = spec else { return Ok(Vec::new()) };
-    let Some(url) = urls.first() else { return Ok(Vec::new()) };
-    let target = format!("{}:{}{}", url.host, url.port, url.path);
-    let (mut stream, mut answer) = (connect_tls(url, tls)?, Vec::new());
-    // With HTTP/1.0, the body is not sent in chunks.
-    let text =
-        format!("{method} {} HTTP/1.0\r\nHost: {}\r\nUser-Agent: slipway-probe\r\n\r\n", url.path, url.host);
-    stream.write_all(text.as_bytes()).map_err(|source| io_error("writing to", &target, source))?;
-    let reading = stream.take(DOCUMENT_MAX).read_to_end(&mut answer);
-    reading.map_err(|source| io_error("reading from", &target, source))?;
-    check_status(&answer, target)?;
-    let head = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
-    Ok(answer.split_off(head.unwrap_or(answer.len())))
 }
 
 /// Reads a file into the page cache. Errors do not matter.
@@ -101,59 +77,40 @@ fn https(url: &Url, files: &TlsFiles) -> Result<(), ProbeError> {
         }
         None => None,
     };
-    request(connect_tls(url, files)?, url, token.as_deref())
+    let identity = files.client.as_ref().map(|(certificate, key)| Identity::load(certificate, key));
+    let config = client_config(&files.authority, identity.transpose()?)?;
+    request(url, Some((files.name.as_ref().unwrap_or(&url.host).clone(), Arc::new(config))), token.as_deref())
 }
 
-fn connect_tls(url: &Url, files: &TlsFiles) -> Result<StreamOwned<ClientConnection, TcpStream>, ProbeError> {
-    let identity = match &files.client {
-        Some((certificate, key)) => Some(Identity::load(certificate, key)?),
-        None => None,
+/// Sends a request and checks the status.
+fn request(
+    url: &Url,
+    tls: Option<(String, Arc<ClientConfig>)>,
+    token: Option<&str>,
+) -> Result<(), ProbeError> {
+    let address = format!("{}:{}", url.host, url.port);
+    let target = format!("{address}{}", url.path);
+    // Before the runtime, because most attempts during a boot end here.
+    let stream = dial(&first_address(&address)?, &address)?;
+    let server = Server { address, tls, timeout: STEP };
+    let mut request =
+        Request::get(&url.path).header("user-agent", "slipway-probe").header("connection", "close");
+    if let Some(token) = token {
+        request = request.header("authorization", format!("Bearer {token}"));
+    }
+    let exchange = async {
+        stream.set_nonblocking(true)?;
+        let stream = Box::new(tokio::net::TcpStream::from_std(stream)?);
+        let mut connection = server.over(stream).await.map_err(|error| error.cause)?;
+        let request = request.body(node_http::body("")).map_err(io::Error::other)?;
+        tokio::time::timeout(STEP, connection.send(request)).await?
     };
-    let config = client_config(&files.authority, identity)?;
-    let name = files.name.as_ref().unwrap_or(&url.host);
-    let name = ServerName::try_from(bare_host(name).to_owned()).map_err(|_| TlsError::Name(name.clone()))?;
-    let session = ClientConnection::new(Arc::new(config), name).map_err(TlsError::Session)?;
-    Ok(StreamOwned::new(session, connect(&url.host, url.port)?))
-}
-
-/// Sends a request and checks the status line.
-fn request(mut stream: impl Read + Write, url: &Url, token: Option<&str>) -> Result<(), ProbeError> {
-    let target = format!("{}:{}{}", url.host, url.port, url.path);
-    let credentials = token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default();
-    let text = format!(
-        "GET {} HTTP/1.1\r\nHost: {}\r\nUser-Agent: slipway-probe\r\n{credentials}Connection: close\r\n\r\n",
-        url.path, url.host
-    );
-    stream.write_all(text.as_bytes()).map_err(|source| io_error("writing to", &target, source))?;
-    let mut answer = Vec::new();
-    let mut chunk = [0; 256];
-    while !answer.contains(&b'\n') && answer.len() < ANSWER_MAX {
-        let n = stream.read(&mut chunk).map_err(|source| io_error("reading from", &target, source))?;
-        if n == 0 {
-            break;
-        }
-        answer.extend_from_slice(chunk.get(..n).unwrap_or_default());
+    let response =
+        node_http::block_on(exchange).flatten().map_err(|source| io_error("asking", &target, source))?;
+    match response.status() {
+        StatusCode::OK => Ok(()),
+        status => Err(ProbeError::Answer { target, answer: format!("{:?} {status}", response.version()) }),
     }
-    check_status(&answer, target)
-}
-
-fn check_status(answer: &[u8], target: String) -> Result<(), ProbeError> {
-    let line =
-        String::from_utf8_lossy(answer.split(|byte| *byte == b'\r').next().unwrap_or_default()).into_owned();
-    if line.split(' ').nth(1) == Some("200") {
-        Ok(())
-    } else {
-        Err(ProbeError::Answer { target, answer: line })
-    }
-}
-
-fn connect(host: &str, port: u16) -> Result<TcpStream, ProbeError> {
-    let target = format!("{host}:{port}");
-    let stream = dial(&first_address(&target)?, &target)?;
-    let failed = |source| io_error("setting timeouts for", &target, source);
-    stream.set_read_timeout(Some(STEP)).map_err(failed)?;
-    stream.set_write_timeout(Some(STEP)).map_err(failed)?;
-    Ok(stream)
 }
 
 fn first_address(target: &str) -> Result<SocketAddr, ProbeError> {
@@ -171,7 +128,7 @@ fn io_error(doing: &'static str, target: impl ToString, source: io::Error) -> Pr
 
 #[cfg(test)]
 mod tests {
-    use std::io::{BufRead, BufReader};
+    use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
     use std::os::unix::net::UnixListener;
     use std::thread;

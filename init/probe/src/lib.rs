@@ -7,7 +7,7 @@ mod spec;
 use std::thread;
 use std::time::{Duration, Instant};
 
-pub use attempt::{ProbeError, fetch, run};
+pub use attempt::{ProbeError, run};
 pub use spec::{ProbeSpec, SpecError};
 
 /// How often a waiting probe logs the last error.

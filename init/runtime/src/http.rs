@@ -1,18 +1,11 @@
-//! The HTTP client: one request per connection, with limits for time and size.
+//! Plain HTTP requests of a machine without a config: to `slipway serve`, and to metadata services.
 
-use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::StatusCode;
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::header::HOST;
 use hyper::http::request::Builder;
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use node_http::{HttpError, Server};
 
 /// For a request and its response.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -45,39 +38,12 @@ pub fn url(text: &str) -> Option<Url> {
     is_plain.then(|| Url { server, path: format!("/{path}") })
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum ClientError {
-    #[error("connecting to {server}: {source}")]
-    Connect { server: String, source: io::Error },
-    #[error("{0} does not answer")]
-    Timeout(String),
-    #[error("asking {server}: {why}")]
-    Http { server: String, why: String },
-}
-
 pub async fn exchange(
     server: SocketAddrV4,
     request: Builder,
     body: Vec<u8>,
-) -> Result<(StatusCode, Vec<u8>), ClientError> {
-    let failed = |why: String| ClientError::Http { server: server.to_string(), why };
-    let exchange = async {
-        let stream = TcpStream::connect(server)
-            .await
-            .map_err(|source| ClientError::Connect { server: server.to_string(), source })?;
-        // As curl sends them, because not every server ignores the case of headers or a default port.
-        let handshake = http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = handshake.map_err(|error| failed(error.to_string()))?;
-        // An error shows in the response.
-        tokio::spawn(connection);
-        let message = request
-            .header(HOST, server.to_string().trim_end_matches(":80"))
-            .body(Full::new(Bytes::from(body)));
-        let message = message.map_err(|error| failed(error.to_string()))?;
-        let (head, body) =
-            sender.send_request(message).await.map_err(|error| failed(error.to_string()))?.into_parts();
-        let body = Limited::new(body, CONFIG_MAX).collect().await;
-        Ok((head.status, body.map_err(|error| failed(error.to_string()))?.to_bytes().to_vec()))
-    };
-    timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| Err(ClientError::Timeout(server.to_string())))
+) -> Result<(StatusCode, Vec<u8>), HttpError> {
+    let server = Server { address: server.to_string(), tls: None, timeout: TIMEOUT };
+    let (status, body) = server.connect().await?.fetch(request, body, CONFIG_MAX).await?;
+    Ok((status, body.into()))
 }

@@ -1,7 +1,7 @@
 //! Code that the agents share. Each agent is a process of its own: `init agent NAME`.
 
+pub mod api;
 pub mod health;
 pub mod http;
 pub mod machine;
-mod node_client;
 pub mod restart;

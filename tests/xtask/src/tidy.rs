@@ -13,6 +13,8 @@ const FOR_TESTS: [(&str, &str); 4] =
 
 /// Formats and libraries that every package of `AGENTS` may use.
 const SHARED: &[&str] = &[
+    "kube",
+    "node-http",
     "image-format",
     "logd",
     "machine-config",
@@ -50,6 +52,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "slipway",
         &[
+            "kube",
             "cluster",
             "dashboard",
             "fleet",
@@ -66,12 +69,26 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("cluster", &["image-format", "images", "machine-config", "node-api", "trust"]),
-    ("fleet", &["cluster", "image-format", "images", "machine-config", "node-api", "progress", "trust"]),
+    (
+        "fleet",
+        &[
+            "kube",
+            "node-http",
+            "cluster",
+            "image-format",
+            "images",
+            "machine-config",
+            "node-api",
+            "progress",
+            "trust",
+        ],
+    ),
     ("images", &["image-format", "machine-config", "node-api", "progress", "trust"]),
-    ("dashboard", &["fleet", "node-api"]),
+    ("dashboard", &["kube", "fleet", "node-api"]),
     (
         "lab-cluster",
         &[
+            "kube",
             "cluster",
             "fleet",
             "image-format",
@@ -96,6 +113,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("apid", &["logd", "machine-config", "node-api", "node-common", "node-sys", "node-tls", "trust"]),
     ("logd", &["machine-config", "node-common", "node-sys", "node-tls"]),
     ("node-common", &["machine-config", "node-sys"]),
+    ("node-http", &["machine-config"]),
+    ("kube", &["machine-config", "node-api", "node-http"]),
     ("node-tls", &["trust"]),
     ("supervisor", &["image-format", "machine-config", "modules", "node-common", "node-sys"]),
     ("machine-config", &[]),

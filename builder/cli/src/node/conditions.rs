@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::mpsc;
 
 use anyhow::{Context as _, Result};
-use fleet::kubernetes::objects::{List, Node};
+use kube::objects::{List, Node};
 use node_api::reply::{Alarm, Stage, Status};
 use tokio::time::timeout;
 

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use fleet::kubernetes::objects::Lease;
 use fleet::rollout::lock;
+use kube::objects::Lease;
 
 /// The lock as it was read last.
 #[derive(Debug, Default)]

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use fleet::kubernetes::objects::Object;
 use fleet::kubernetes::{Kubernetes, KubernetesError};
 use fleet::rollout::lock;
 use hyper::StatusCode;
+use kube::objects::Object;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::task::JoinSet;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fleet::kubernetes::objects as api;
 use fleet::pods::{self, Pod};
 use jiff::Timestamp;
+use kube::objects as api;
 use node_api::reply::Alarm;
 use serde::Deserialize as _;
 use serde_json::Value;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use cluster::differences::from_redacted;
+use kube::objects::Lease;
 use node_api::Verb;
 use node_api::reply::Config;
 use serde_json::json;
@@ -11,7 +12,6 @@ use tokio::time::timeout;
 
 use super::Cluster;
 use crate::kubernetes::Kubernetes;
-use crate::kubernetes::objects::Lease;
 use crate::node::running_keys::numbers;
 use crate::node::{ApiRequest, fan_out};
 use crate::rollout::lock;

@@ -140,3 +140,7 @@ async fn answer(
     }
     Ok(response)
 }
+
+pub(crate) fn of<T: serde::de::DeserializeOwned>(value: &serde_json::Value) -> T {
+    T::deserialize(value).unwrap()
+}

@@ -1,42 +1,37 @@
-//! A client of a cluster's Kubernetes API, with the administrator's kubeconfig.
+//! A cluster's Kubernetes API, with the administrator's kubeconfig. Repeats requests while the API is unavailable.
 
 #[cfg(test)]
 pub mod fake;
 pub mod kubeconfig;
-pub mod objects;
 
+use kube::{Api, ApiError};
+use node_http::Server;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result};
 use cluster::admin::KUBECONFIG;
 use cluster::node_api;
 use futures_util::future::select_ok;
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, RETRY_AFTER};
-use hyper::{Method, Request, Response, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use machine_config::host::bare_host;
+use hyper::{Method, StatusCode, Uri};
 use rustix::net::sockopt;
-use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsConnector;
 
-use self::objects::{List, Node, Object};
 use crate::node::site::OutsideLab;
 use crate::node::{Lines, Site, target};
+use kube::objects::{List, Node, Object};
 
 /// For a request and its reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests are repeated for this time while the API is away, because load balancers and API servers may restart.
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+const JSON: &str = "application/json";
+/// Some lists have all pods of a cluster.
+const REPLY_BYTES_MAX: usize = 1 << 30;
 /// Of an object in a watch. etcd refuses objects with more than 1.5 MiB, and JSON takes more space.
 const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Intervals of TCP keepalive probes in a watch. The third lost one ends the connection.
@@ -62,17 +57,14 @@ impl KubernetesError {
 
 #[derive(Clone)]
 pub struct Kubernetes {
-    address: String,
-    /// The name or address in the API's certificate.
-    server: ServerName<'static>,
-    tls: TlsConnector,
+    server: Server,
     /// The new endpoint, while machines change over to it.
     next: Option<Box<Self>>,
 }
 
 impl std::fmt::Debug for Kubernetes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Kubernetes").field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("Kubernetes").field("address", &self.server.address).finish_non_exhaustive()
     }
 }
 
@@ -109,12 +101,9 @@ impl Kubernetes {
         let url: Uri = access.server.parse().context("parsing the server's URL")?;
         let host = url.host().context("the server's URL has no host")?;
         let tls = target::client_config(&access.ca, &access.certificate, &access.key)?;
-        Ok(Self {
-            address: format!("{host}:{}", url.port_u16().unwrap_or(443)),
-            server: ServerName::try_from(bare_host(host).to_owned()).context("checking the server's name")?,
-            tls: TlsConnector::from(Arc::new(tls)),
-            next: None,
-        })
+        let address = format!("{host}:{}", url.port_u16().unwrap_or(443));
+        let tls = Some((host.to_owned(), Arc::new(tls)));
+        Ok(Self { server: Server { address, tls, timeout: REPLY_TIMEOUT }, next: None })
     }
 
     /// A client that takes whichever of the two endpoints answers first.
@@ -126,8 +115,9 @@ impl Kubernetes {
         self.next.is_some()
     }
 
-    fn at(self, site: &Site) -> Result<Self, OutsideLab> {
-        Ok(Self { address: site.kubernetes(self.address)?, ..self })
+    fn at(mut self, site: &Site) -> Result<Self, OutsideLab> {
+        self.server.address = site.kubernetes(self.server.address)?;
+        Ok(self)
     }
 
     pub async fn get(&self, path: &str) -> Result<Value, KubernetesError> {
@@ -182,28 +172,14 @@ impl Kubernetes {
 
     /// Requests a document that is not JSON, once.
     pub async fn text(&self, path: &str) -> Result<String> {
-        let exchange = async {
-            let (status, bytes, _) = self.exchange(&Method::GET, path, None).await?;
-            ensure!(status.is_success(), "GET {path}: {status}");
-            String::from_utf8(bytes.into()).with_context(|| format!("GET {path}"))
-        };
-        timeout(REPLY_TIMEOUT, exchange).await.context("no answer in time")?
+        String::from_utf8(self.exchange(&Method::GET, path, None).await?)
+            .with_context(|| format!("GET {path}"))
     }
 
     /// Opens a watch: a stream with an event per line.
     pub async fn watch(&self, path: &str) -> Result<Lines> {
-        let opening = async {
-            let mut sender = self.connect().await?;
-            let reply = self.start(&mut sender, &Method::GET, path, None).await?;
-            if reply.status().is_success() {
-                return Ok(Lines::new(reply.into_body(), EVENT_BYTES_MAX));
-            }
-            let status = reply.status();
-            let body = reply.into_body().collect().await?.to_bytes();
-            let why =
-                serde_json::from_slice(&body).map_or_else(|_| status.to_string(), |reply| message(&reply));
-            bail!("GET {path}: {why}")
-        };
+        let opening =
+            async { Ok(Lines::new(self.connect().await?.stream(path, JSON).await?, EVENT_BYTES_MAX)) };
         timeout(REPLY_TIMEOUT, opening).await.context("no answer in time")?
     }
 
@@ -253,103 +229,61 @@ impl Kubernetes {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Value, KubernetesError> {
-        let request = format!("{method} {path}");
-        let exchange = async {
-            let (status, bytes, is_busy) = self.exchange(method, path, body).await?;
-            anyhow::Ok((status, serde_json::from_slice::<Value>(&bytes), is_busy))
-        };
-        let outcome = timeout(REPLY_TIMEOUT, exchange).await.context("no answer in time");
-        let (status, reply, is_busy) = match outcome {
-            Ok(Ok(reply)) => reply,
-            Ok(Err(source)) | Err(source) => return Err(KubernetesError::NoAnswer { request, source }),
-        };
-        if status.is_success() {
-            return reply.map_err(|error| KubernetesError::NoAnswer { request, source: error.into() });
-        }
-        let message = reply.map_or_else(|_| status.to_string(), |reply| message(&reply));
-        let is_temporary = is_busy || status.is_server_error();
-        Err(KubernetesError::Refused { request, status, message, is_temporary })
+        serde_json::from_slice(&self.exchange(method, path, body).await?).map_err(|error| {
+            KubernetesError::NoAnswer { request: format!("{method} {path}"), source: error.into() }
+        })
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>> {
+    async fn connect(&self) -> Result<Api> {
         let endpoints = std::iter::once(self).chain(self.next.as_deref());
         Ok(select_ok(endpoints.map(|endpoint| Box::pin(endpoint.connect_directly()))).await?.0)
     }
 
-    async fn connect_directly(&self) -> Result<SendRequest<Full<Bytes>>> {
-        let connecting = || format!("connecting to {}", self.address);
-        let stream = TcpStream::connect(&self.address).await.with_context(connecting)?;
+    async fn connect_directly(&self) -> Result<Api> {
+        let connecting = || format!("connecting to {}", self.server.address);
+        let stream = self.server.dial().await?;
         // A watch is silent for minutes, also after its load balancer has died.
         sockopt::set_socket_keepalive(&stream, true)
             .and_then(|()| sockopt::set_tcp_keepidle(&stream, PROBE_INTERVAL))
             .and_then(|()| sockopt::set_tcp_keepintvl(&stream, PROBE_INTERVAL))
             .and_then(|()| sockopt::set_tcp_keepcnt(&stream, 3))
             .with_context(connecting)?;
-        let stream = self.tls.connect(self.server.clone(), stream).await.with_context(connecting)?;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.with_context(connecting)?;
-        // An error shows in the request.
-        tokio::spawn(connection);
-        Ok(sender)
+        Ok(Api::new(self.server.over(Box::new(stream)).await?, None, REPLY_BYTES_MAX))
     }
 
-    /// Returns the reply, and whether the server asks to repeat the request.
     async fn exchange(
         &self,
         method: &Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(StatusCode, Bytes, bool)> {
-        let mut sender = self.connect().await?;
-        let reply = self.send(&mut sender, method, path, body).await?;
-        if reply.0 != StatusCode::FORBIDDEN {
-            return Ok(reply);
-        }
-        // An API server that starts refuses every request, because it has not read the permissions yet.
-        let (status, ..) = self.send(&mut sender, &Method::GET, "/readyz", None).await?;
-        ensure!(status.is_success(), "the API server is not ready");
-        self.send(&mut sender, method, path, body).await
+    ) -> Result<Vec<u8>, KubernetesError> {
+        let kind = if *method == Method::PATCH { "application/merge-patch+json" } else { JSON };
+        let body = body.map(|body| (kind, body));
+        let exchange = async {
+            let mut api = self.connect().await?;
+            let mut reply = api.exchange(method.clone(), path, body, JSON).await;
+            if matches!(reply, Err(ApiError::Refused { status: StatusCode::FORBIDDEN, .. })) {
+                api.check_ready().await.context("the API server is not ready")?;
+                reply = api.exchange(method.clone(), path, body, JSON).await;
+            }
+            Ok(reply)
+        };
+        let source = match timeout(REPLY_TIMEOUT, exchange).await.context("no answer in time").flatten() {
+            Ok(Ok(bytes)) => return Ok(bytes),
+            Ok(Err(ApiError::Refused { request, status, refusal })) => {
+                // The causes are more specific: they name a disruption budget, for example.
+                let causes: Vec<&str> =
+                    refusal.causes.iter().map(|it| it.message.as_str()).filter(|it| !it.is_empty()).collect();
+                let message = if causes.is_empty() { refusal.message } else { causes.join("; ") };
+                let is_temporary = refusal.is_busy || status.is_server_error();
+                return Err(KubernetesError::Refused { request, status, message, is_temporary });
+            }
+            Ok(Err(ApiError::Http { cause, .. })) => cause.into(),
+            Ok(Err(error)) => error.into(),
+            Err(error) => error,
+        };
+        Err(KubernetesError::NoAnswer { request: format!("{method} {path}"), source })
     }
-
-    async fn send(
-        &self,
-        sender: &mut SendRequest<Full<Bytes>>,
-        method: &Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<(StatusCode, Bytes, bool)> {
-        let reply = self.start(sender, method, path, body).await?;
-        let (status, is_busy) = (reply.status(), reply.headers().contains_key(RETRY_AFTER));
-        Ok((status, reply.into_body().collect().await?.to_bytes(), is_busy))
-    }
-
-    async fn start(
-        &self,
-        sender: &mut SendRequest<Full<Bytes>>,
-        method: &Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<Response<Incoming>> {
-        let kind = if *method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, &self.address)
-            .header(ACCEPT, "application/json")
-            .header(CONTENT_TYPE, kind)
-            .body(Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default())))?;
-        sender.ready().await?;
-        Ok(sender.send_request(request).await?)
-    }
-}
-
-/// The causes in a `Status` object, such as a disruption budget, or else its message.
-fn message(status: &Value) -> String {
-    let causes = status.pointer("/details/causes").and_then(Value::as_array).into_iter().flatten();
-    let causes: Vec<&str> = causes.filter_map(|cause| cause["message"].as_str()).collect();
-    if causes.is_empty() {
-        return status["message"].as_str().unwrap_or("no explanation").to_owned();
-    }
-    causes.join("; ")
 }
 
 #[cfg(test)]

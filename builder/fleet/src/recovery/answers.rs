@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use kube::objects::{Node, Pod};
 use machine_config::kubernetes::NetworkPlugin;
 use machine_config::machine::Cluster;
 use machine_config::{Part, PlainConfig};
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 
 use super::{READY_WITHIN, pods};
 use crate::kubernetes::Kubernetes;
-use crate::kubernetes::objects::{Node, Pod};
 use crate::node::client::is_unknown_verb;
 use crate::node::{Machine, Target};
 use crate::rollout::Fleet;

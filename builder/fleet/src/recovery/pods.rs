@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use kube::objects::Pod;
 use node_api::Verb;
 use node_api::reply::Processes;
 use progress::Task;
@@ -11,7 +12,6 @@ use progress::Task;
 use super::world::World;
 use super::{Backup, KUBELET, READY_WITHIN, Recovery};
 use crate::kubernetes::Kubernetes;
-use crate::kubernetes::objects::Pod;
 use crate::node::{ApiRequest, Target};
 use crate::wait;
 

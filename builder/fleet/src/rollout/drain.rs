@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use hyper::StatusCode;
+use kube::objects::{self, List, Node, Workload};
 use node_api::health;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::kubernetes::objects::{self, List, Node, Workload};
 use crate::kubernetes::{Kubernetes, KubernetesError};
 
 /// Set on Nodes that an upgrade has cordoned. Others stay as their operator left them.
@@ -36,7 +36,7 @@ pub fn is_useful(nodes: &[Node], node: &str) -> bool {
     let takes_pods = |node: &Node| {
         node.is_ready()
             && !node.spec.unschedulable
-            && node.spec.taints.iter().all(|taint| taint.key != CONTROL_PLANE)
+            && node.spec.taints.iter().all(|taint| taint["key"] != CONTROL_PLANE)
     };
     own.into_iter().any(Node::is_ready) && others.into_iter().any(takes_pods)
 }
@@ -260,7 +260,7 @@ mod tests {
             Pod { name: "shop/web".to_owned(), uid: String::new(), is_stopping: false, serves_for: None };
         let old =
             Pod { name: "shop/old".to_owned(), uid: String::new(), is_stopping: true, serves_for: None };
-        assert_eq!(movable(&objects::of(&list)), [web, old]);
+        assert_eq!(movable(&fake::of(&list)), [web, old]);
     }
 
     #[test]
@@ -271,7 +271,7 @@ mod tests {
         };
         let is_useful = |w1: &str, other| {
             let nodes = json!({ "items": [node("w1", w1, json!({ "unschedulable": true })), other] });
-            is_useful(&objects::of::<List<Node>>(&nodes).items, "w1")
+            is_useful(&fake::of::<List<Node>>(&nodes).items, "w1")
         };
         assert!(is_useful("True", node("w2", "True", json!({}))));
         assert!(!is_useful("Unknown", node("w2", "True", json!({}))));

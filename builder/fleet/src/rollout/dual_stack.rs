@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use hyper::StatusCode;
 use ipnet::{IpNet, Ipv6Net};
+use kube::objects::Node;
 use machine_config::families::Dual;
 use node_api::request::EndRequest;
 use serde_json::{Value, json};
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 use super::reboot::reboot_after;
 use super::{Failure, Fleet, Goal, Report};
 use crate::kubernetes::Kubernetes;
-use crate::kubernetes::objects::Node;
 use crate::node::Machine;
 
 const NODES: &str = "/api/v1/nodes";
@@ -219,8 +219,8 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
+    use crate::kubernetes::fake::of;
     use crate::kubernetes::fake::{self, Reply};
-    use crate::kubernetes::objects::of;
     use crate::node::pools::Pools;
     use crate::node::site::Site;
 

@@ -2,13 +2,13 @@
 
 use anyhow::Result;
 use hyper::StatusCode;
+use kube::objects::Lease;
 use node_api::reply::{Upgrade, UpgradePhase};
 use serde_json::json;
 
 use super::fleet::Fleet;
 use super::lock;
 use crate::kubernetes::Kubernetes;
-use crate::kubernetes::objects::Lease;
 
 /// Oldest first.
 const ANNOTATION: &str = "slipway-failed-versions";

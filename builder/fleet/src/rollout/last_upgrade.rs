@@ -9,6 +9,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use cluster::private_file::{self, Readers};
 use jiff::Timestamp;
+use kube::objects::Lease;
 use machine_config::Part;
 use semver::Version;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,6 @@ use super::lock;
 use super::machine::{Machine, System};
 use super::systems::{self, Systems};
 use crate::kubernetes::Kubernetes;
-use crate::kubernetes::objects::Lease;
 use crate::recovery::snapshot;
 
 const ANNOTATION: &str = "slipway-last-upgrade";

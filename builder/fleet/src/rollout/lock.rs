@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use hyper::StatusCode;
 use jiff::Timestamp;
+use kube::objects::Lease;
 use progress::{Amount, Outcome, Progress};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::interrupt;
-use crate::kubernetes::objects::Lease;
 use crate::kubernetes::{Kubernetes, KubernetesError};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";

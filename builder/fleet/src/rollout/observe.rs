@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{StreamExt as _, stream};
 use images::profile::Roles;
+use kube::objects::Node;
 use machine_config::{Arch, Part};
 use node_api::Verb;
 use node_api::reply::{Etcd, EtcdMember, Network, Stage, Status, TrialPhase, Upgrade, UpgradePhase};
 use semver::Version;
 
 use super::machine::{Machine, System};
-use crate::kubernetes::objects::Node;
 use crate::node::fan_out::CONNECTIONS_MAX;
 use crate::node::{self, ApiRequest, Connection, Target};
 
@@ -166,8 +166,7 @@ mod tests {
     #[test]
     fn versions_of_kubelets_are_read_from_their_nodes() {
         let node = |name: &str, version: &str| json!({ "metadata": { "name": name }, "status": { "nodeInfo": { "kubeletVersion": version } } });
-        let nodes =
-            [node("cp1", "v1.36.8"), node("w1", "")].map(|node| crate::kubernetes::objects::of(&node));
+        let nodes = [node("cp1", "v1.36.8"), node("w1", "")].map(|node| crate::kubernetes::fake::of(&node));
         assert_eq!(kubelet_versions(&nodes), BTreeMap::from([("cp1".to_owned(), Version::new(1, 36, 8))]));
     }
 

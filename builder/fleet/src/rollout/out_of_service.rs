@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use hyper::StatusCode;
+use kube::objects::Node;
 use node_api::health::{OUT_OF_SERVICE_MARK, OUT_OF_SERVICE_TAINT};
 use progress::{Amount, Outcome};
 use serde::Deserialize as _;
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep};
 use super::drain;
 use super::fleet::Fleet;
 use crate::kubernetes::Kubernetes;
-use crate::kubernetes::objects::Node;
 
 /// By default, Kubernetes needs 50 s.
 const NOT_READY_WITHIN: Duration = Duration::from_secs(75);

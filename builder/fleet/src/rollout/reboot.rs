@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use anyhow::Result;
+use kube::objects::Node;
 use node_api::Verb;
 use node_api::health::{STEADY_FOR, Streak};
 use node_api::reply::{Accepted, Services, Stage, Status};
@@ -12,7 +13,6 @@ use node_api::request::EndRequest;
 use tokio::time::Instant;
 
 use super::fleet::{Fleet, ask};
-use crate::kubernetes::objects::Node;
 use crate::node::{ApiRequest, Connection, Machine};
 
 /// Moves the machine's work to others, reboots it, and waits until it is healthy. Returns how long it took.

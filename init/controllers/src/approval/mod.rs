@@ -14,10 +14,11 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
+use kube::objects::Lease;
 use machine_config::MachineName;
 use machine_config::machine::{BootstrapToken, Cluster, Machine};
 pub(super) use objects::Table;
-use objects::{Csr, CsrSpec, Lease};
+use objects::{Csr, CsrSpec};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -303,7 +304,8 @@ impl Heartbeats {
         seen: Instant,
     ) -> bool {
         let Some(renewed) = lease.spec.renew_time else { return false };
-        let lifetime = Duration::from_secs(lease.spec.lease_duration_seconds.unwrap_or(40));
+        let lifetime =
+            Duration::from_secs(Some(lease.spec.lease_duration_seconds).filter(|it| *it > 0).unwrap_or(40));
         let last = self.0.entry(machine.clone()).or_insert((renewed, seen));
         if last.0 != renewed {
             *last = (renewed, seen);

@@ -1,11 +1,9 @@
 //! The objects that decide an approval. Only the fields that the agent reads.
 
-use jiff::Timestamp;
+use kube::objects::{ListMetadata, or_empty};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
-
-use crate::replies::{Metadata, or_empty};
 
 /// A CertificateSigningRequest.
 #[derive(Deserialize)]
@@ -43,24 +41,11 @@ impl Csr {
     }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Lease {
-    pub(super) spec: LeaseSpec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct LeaseSpec {
-    pub renew_time: Option<Timestamp>,
-    pub lease_duration_seconds: Option<u64>,
-}
-
 /// A table of CertificateSigningRequests. Tables have short rows, however long the requests are.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Table {
-    pub metadata: Metadata,
+    pub metadata: ListMetadata,
     #[serde(deserialize_with = "or_empty")]
     column_definitions: Vec<Column>,
     #[serde(deserialize_with = "or_empty")]

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use kube::objects::{Metadata, Object as Found};
+use kube::{Api, ApiError};
 use machine_config::MachineConfig;
 use machine_config::machine::ControlPlaneConfig;
 use node_common::image::Image;
@@ -14,10 +16,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 
 use super::applied::{self, Applied, Entry, Identity};
-use super::client::{Api, ApiError};
 use super::discovery::Discovery;
 use super::objects::{self, Object};
-use super::replies::{Found, Metadata};
 use super::wanted::{self, Origin, Wanted};
 use super::{addons, nfs_policy};
 
@@ -104,7 +104,7 @@ impl Extras {
         let mut pass = Pass {
             api,
             record: Applied { serial: self.serial, built: self.built, ..before.clone() },
-            resource_version: found.map(|found| found.metadata.resource_version),
+            resource_version: found.and_then(|found| found.metadata.resource_version),
             saved: before,
             discovery: Discovery::default(),
             wanted: self.base.clone(),
@@ -207,10 +207,7 @@ impl Pass<'_> {
         self.save().await?;
         let mut refused = Vec::new();
         for ((object, path), before) in objects.into_iter().zip(before) {
-            let outcome = self
-                .api
-                .apply(&Object { path: path.clone(), body: object.body.clone(), editable: None })
-                .await;
+            let outcome = self.api.apply(&path, &object.body, true).await;
             match self.api.tolerate(outcome).await? {
                 Ok(Metadata { uid, .. }) => {
                     let entry =
@@ -260,8 +257,8 @@ impl Pass<'_> {
     /// Fails with a conflict if another control plane has written the record meanwhile.
     async fn save(&mut self) -> Result<(), ApiError> {
         if self.record != self.saved {
-            let written = self.api.apply(&self.record.object(self.resource_version.as_deref())).await?;
-            (self.saved, self.resource_version) = (self.record.clone(), Some(written.resource_version));
+            let written = self.record.object(self.resource_version.as_deref()).apply(self.api).await?;
+            (self.saved, self.resource_version) = (self.record.clone(), written.resource_version);
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 //!
 //! Nodes wait for the first ones, which let them join, so those are applied first.
 
+mod apply;
 mod dns;
 mod rights;
 pub(super) mod token;

@@ -2,13 +2,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kube::FIELD_MANAGER;
+use kube::objects::Metadata;
 use machine_config::MachineConfig;
 use machine_config::machine::{BootstrapToken, ControlPlaneConfig};
 use serde_json::json;
 
 use super::{Object, object};
-use crate::client::FIELD_MANAGER;
-use crate::replies::Metadata;
 
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 /// Lists the Secrets of all bootstrap tokens.

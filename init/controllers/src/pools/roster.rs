@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use kube::objects::Metadata;
+use kube::{Api, ApiError};
 use machine_config::families::Dual;
 use machine_config::pool::ROSTER;
 use serde::Deserialize;
 use serde_json::json;
-
-use crate::client::{Api, ApiError};
-use crate::replies::Metadata;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -38,7 +37,7 @@ impl Roster {
         let (version, (collection, name)) =
             (&self.metadata.resource_version, ROSTER.rsplit_once('/').unwrap_or_default());
         let object = json!({ "metadata": { "name": name, "resourceVersion": version }, "data": data });
-        match version.is_empty() {
+        match version.is_none() {
             true => api.create(collection, &object).await.map(drop),
             false => api.merge(ROSTER, &object).await,
         }

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use jiff::Timestamp;
+use kube::objects::Metadata;
+use kube::{Api, ApiError};
 use machine_config::machine::Cluster;
 use machine_config::pool::ROSTER;
 use node_api::reply::{Applicant, Member, Members};
@@ -16,9 +18,7 @@ use tokio::time::sleep;
 
 use super::silence::{Sighting, Silences};
 use super::{Roster, SWITCHED_OFF};
-use crate::client::{Api, ApiError};
 use crate::joining::LEASES;
-use crate::replies::Metadata;
 use crate::task::POLL;
 
 /// Polls between two removals. Each lists all volumes.
@@ -32,7 +32,7 @@ pub(crate) async fn serve(cluster: &Cluster, waiting: &RefCell<Vec<Applicant>>) 
     let mut silences = Silences::default();
     for turn in (0..REMOVE_EVERY).cycle() {
         let round = async {
-            let mut api = Api::connect().await?;
+            let mut api = runtime::api::local().await?;
             let (roster, nodes) = observe(&mut api, &mut silences).await?;
             publish(&roster, &silences, waiting.borrow().clone());
             let vanished = silences.vanished(cluster, Instant::now());
@@ -58,7 +58,7 @@ async fn observe(api: &mut Api, silences: &mut Silences) -> Result<(Roster, ByNa
     let (leases, nodes) =
         (by_name(api.list_metadata(LEASES).await?), by_name(api.list_metadata("/api/v1/nodes").await?));
     let see = |name: &String| Sighting {
-        heartbeat: leases.get(name).map(|lease| lease.resource_version.clone()),
+        heartbeat: leases.get(name).and_then(|lease| lease.resource_version.clone()),
         has_signed_off: nodes.get(name).is_some_and(|node| node.annotations.contains_key(SWITCHED_OFF)),
     };
     silences.note(roster.data.keys().map(|name| (name.clone(), see(name))), Instant::now());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use hyper::{Request, StatusCode};
 use machine_config::disk_encryption::TangServer;
 use p521::ecdsa::signature::Verifier as _;
 use p521::ecdsa::{Signature, VerifyingKey};
@@ -19,7 +20,7 @@ use trust::disk_secret::{DiskSecret, Wrapped};
 use trust::enrolment::KeyPair;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-const ANSWER_MAX: u64 = 64 << 10;
+const ANSWER_MAX: usize = 64 << 10;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -161,21 +162,20 @@ fn naming(server: &TangServer) -> impl FnOnce(Box<dyn Error>) -> String {
 }
 
 fn ask<T: DeserializeOwned>(server: &TangServer, path: &str, body: Option<Value>) -> Outcome<T> {
-    let agent: ureq::Agent = ureq::Agent::config_builder()
-        .proxy(None)
-        .timeout_global(Some(TIMEOUT))
-        .max_redirects(0)
-        .build()
-        .into();
-    let url = format!("{}/{path}", server.url.as_str().trim_end_matches('/'));
-    let mut answer = match body {
-        None => agent.get(url).call()?,
-        Some(body) => match agent.post(url).content_type("application/jwk+json").send(body.to_string()) {
-            Err(ureq::Error::StatusCode(404)) => return Err("it has lost or deleted the key".into()),
-            answer => answer?,
-        },
+    let path = server.url.path_of(path);
+    let request = match body {
+        None => Request::get(path),
+        Some(_) => Request::post(path).header("content-type", "application/jwk+json"),
     };
-    Ok(serde_json::from_slice(&answer.body_mut().with_config().limit(ANSWER_MAX).read_to_vec()?)?)
+    let bytes = body.as_ref().map(Value::to_string).unwrap_or_default().into_bytes();
+    let exchange = async {
+        node_http::connect(&server.url, None, None, TIMEOUT).await?.fetch(request, bytes, ANSWER_MAX).await
+    };
+    match node_http::block_on(exchange)?? {
+        (status, answer) if status.is_success() => Ok(serde_json::from_slice(&answer)?),
+        (StatusCode::NOT_FOUND, _) if body.is_some() => Err("it has lost or deleted the key".into()),
+        (status, _) => Err(format!("it answers {status}").into()),
+    }
 }
 
 #[cfg(test)]

@@ -5,17 +5,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
 use machine_config::families::Family;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{sleep, timeout};
 use trust::disk_secret::{DiskSecret, Greeting, LINE_MAX, Wrapped};
 use trust::enrolment::{KeyPair, PublicKey};
 
-use super::{RETRY, repeat};
+use super::repeat;
 
-const CLIENTS_MAX: usize = 64;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -41,9 +38,7 @@ impl Listener {
         lock(&self.shared).greeting = greeting;
         if !std::mem::replace(&mut self.is_listening, true) {
             let shared = Arc::clone(&self.shared);
-            repeat("listening", move || {
-                tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(serve(&shared))
-            });
+            repeat("listening", move || node_http::block_on(serve(&shared))?);
         }
     }
 
@@ -62,18 +57,11 @@ async fn serve(shared: &Mutex<Shared>) -> io::Result<()> {
     let addresses =
         [Family::V6, Family::V4].map(|family| SocketAddr::new(family.unspecified(), node_api::PORT));
     let listener = TcpListener::bind(&addresses[..]).await?;
-    let answer = async |client: io::Result<_>| match client {
-        // An error means that the client has left.
-        Ok((client, _)) => drop(timeout(CLIENT_TIMEOUT, converse(client, shared)).await),
-        Err(_) => sleep(RETRY).await,
-    };
-    stream::poll_fn(|task| listener.poll_accept(task).map(Some))
-        .for_each_concurrent(CLIENTS_MAX, answer)
-        .await;
+    node_http::server::accept(&listener, CLIENT_TIMEOUT, &|client| Box::pin(converse(client, shared))).await;
     Ok(())
 }
 
-async fn converse(mut client: TcpStream, shared: &Mutex<Shared>) -> io::Result<()> {
+async fn converse(mut client: TcpStream, shared: &Mutex<Shared>) -> io::Result<bool> {
     let (reader, mut writer) = client.split();
     let (mut reader, mut line) = (BufReader::new(reader.take(LINE_MAX)), Vec::new());
     let mut send = async |greeting: Greeting| {
@@ -90,5 +78,5 @@ async fn converse(mut client: TcpStream, shared: &Mutex<Shared>) -> io::Result<(
         lock(shared).answer = Some(secret);
     }
     // Closing with unread bytes of TLS would reset the connection.
-    reader.read_to_end(&mut line).await.map(drop)
+    reader.read_to_end(&mut line).await.map(|_| false)
 }

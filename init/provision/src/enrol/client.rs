@@ -1,8 +1,11 @@
 //! Requests to `slipway serve`.
 
+use std::io;
+
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, StatusCode};
-use runtime::http::{ClientError, Url, exchange};
+use node_http::HttpError;
+use runtime::http::{Url, exchange};
 use serde::Serialize;
 
 #[derive(Debug)]
@@ -15,8 +18,12 @@ pub(super) enum Reply {
     Unknown,
 }
 
-pub(super) async fn request(url: &Url, request: &impl Serialize) -> Result<Reply, ClientError> {
-    let failed = |why: String| ClientError::Http { server: url.server.to_string(), why };
+pub(super) async fn request(url: &Url, request: &impl Serialize) -> Result<Reply, HttpError> {
+    let failed = |why: String| HttpError {
+        doing: "asking",
+        target: url.server.to_string(),
+        cause: io::Error::other(why),
+    };
     let body = serde_json::to_vec(request).map_err(|error| failed(error.to_string()))?;
     match exchange(url.server, Request::post(&url.path).header(CONTENT_TYPE, "application/json"), body)
         .await?

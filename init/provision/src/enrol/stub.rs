@@ -2,32 +2,26 @@
 
 use std::cell::Cell;
 use std::error::Error;
+use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
 use machine_config::machine::Api;
 use machine_config::platform::WAITS_FOR_CONFIG;
 use node_api::limits::CONFIG_BYTES_MAX;
 use node_api::reply::{ErrorCode, ErrorReply};
 use node_api::{Role, Verb};
 use node_common::{files, paths};
+use node_http::server;
 use node_tls::{Identity, server_config};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use trust::pki::CertInfo;
 
-const CLIENTS_MAX: usize = 64;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns when `accept` has taken a config.
@@ -45,30 +39,22 @@ pub(super) async fn serve(
     }
     let tls = TlsAcceptor::from(Arc::new(server_config(&ca, Identity::load(&certificate, &key)?)?));
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, node_api::PORT)).await?;
-    let is_done = Cell::new(false);
-    let accept = |envelope: &[u8]| accept(envelope).map(|()| is_done.set(true));
-    let mut clients = FuturesUnordered::new();
-    while !(is_done.get() && clients.is_empty()) {
-        tokio::select! {
-            client = listener.accept(), if !is_done.get() && clients.len() < CLIENTS_MAX => {
-                clients.push(timeout(CLIENT_TIMEOUT, converse(&tls, client?.0, &accept)));
-            }
-            // The client gets its own errors.
-            Some(_) = clients.next() => {}
-        }
-    }
+    server::accept(&listener, CLIENT_TIMEOUT, &|client| Box::pin(converse(&tls, client, &accept))).await;
     Ok(())
 }
 
+/// Returns true after a config was accepted.
 async fn converse(
     tls: &TlsAcceptor,
     client: TcpStream,
     accept: &impl Fn(&[u8]) -> Result<(), String>,
-) -> Option<()> {
-    let stream = tls.accept(client).await.ok()?;
-    let client = CertInfo::from_der(stream.get_ref().1.peer_certificates()?.first()?).ok()?;
-    let is_admin =
-        Role::of_organizations(client.organizations.iter().map(String::as_str)) == Some(Role::Admin);
+) -> io::Result<bool> {
+    let stream = tls.accept(client).await?;
+    let client =
+        stream.get_ref().1.peer_certificates().and_then(|chain| CertInfo::from_der(chain.first()?).ok());
+    let role =
+        client.and_then(|client| Role::of_organizations(client.organizations.iter().map(String::as_str)));
+    let (is_admin, is_done) = (role == Some(Role::Admin), Cell::new(false));
     let take = async |request: Request<Incoming>| {
         let route = Verb::Configure.route();
         if !is_admin
@@ -77,19 +63,19 @@ async fn converse(
         {
             return Err(WAITS_FOR_CONFIG.to_owned());
         }
-        let body = Limited::new(request.into_body(), CONFIG_BYTES_MAX).collect().await;
-        accept(&body.map_err(|error| error.to_string())?.to_bytes())
+        let body = node_http::read(request.into_body(), CONFIG_BYTES_MAX).await;
+        accept(&body.map_err(|error| error.to_string())?).map(|()| is_done.set(true))
     };
-    let answer = service_fn(|request| async {
+    let reply = async |request| {
         let refusal = take(request).await.err().map(|message| ErrorReply {
             error: ErrorCode::Refused,
             message,
             needs: None,
         });
         let status = if refusal.is_some() { StatusCode::CONFLICT } else { StatusCode::OK };
-        Response::builder()
-            .status(status)
-            .body(Full::new(Bytes::from(serde_json::to_vec(&refusal).unwrap_or_default())))
-    });
-    http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), answer).await.ok()
+        (status, serde_json::to_vec(&refusal).unwrap_or_default())
+    };
+    // An accepted config counts, even if the client leaves before the reply.
+    let _ = server::answer(stream, &|request| Box::pin(reply(request))).await;
+    Ok(is_done.get())
 }

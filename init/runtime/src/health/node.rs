@@ -1,40 +1,26 @@
 //! Asks the Kubernetes API about this machine's Node.
 
+use std::error::Error;
+use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use node_api::health::{self, Condition};
+use kube::objects::{Lease, Node};
+use node_api::health::{self};
 use node_common::control::message::ServiceView;
-use serde::Deserialize;
+use node_common::{files, paths};
+use node_tls::Identity;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::timeout;
 
 use super::{Outcome, uptime};
-use crate::node_client;
+use crate::api::{self, Credentials};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// A request of the node API may be waiting.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-
-#[derive(Deserialize)]
-struct Node {
-    status: NodeStatus,
-}
-
-#[derive(Deserialize)]
-struct NodeStatus {
-    conditions: Vec<Condition>,
-}
-
-#[derive(Deserialize)]
-struct Lease {
-    spec: LeaseSpec,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct LeaseSpec {
-    renew_time: Timestamp,
-}
+const KUBECONFIG_BYTES_MAX: u64 = 64 * 1024;
 
 /// False on machines without a Node. Asks twice, because a trial ignores a Node that was not Ready before.
 pub fn is_node_ready(machine: &str) -> bool {
@@ -47,8 +33,9 @@ pub fn check_node(machine: &str, services: &[ServiceView]) -> Outcome<()> {
     let kubelet = services.iter().find(|service| service.name == "kubelet");
     let Some(started) = kubelet.and_then(|kubelet| kubelet.stamps.started) else { return Ok(()) };
     check_ready(machine)?;
-    let Lease { spec } = get(&format!("{LEASES}/{machine}"))?;
-    let age = Duration::try_from(Timestamp::now().duration_since(spec.renew_time)).unwrap_or_default();
+    let Lease { spec, .. } = get(&format!("{LEASES}/{machine}"))?;
+    let age = Duration::try_from(Timestamp::now().duration_since(spec.renew_time.unwrap_or_default()))
+        .unwrap_or_default();
     match age.saturating_add(Duration::from_millis(started)) <= uptime() {
         true => Ok(()),
         false => Err("the kubelet has not renewed the Lease of its Node".to_owned()),
@@ -60,6 +47,18 @@ fn check_ready(machine: &str) -> Outcome<()> {
 }
 
 fn get<T: DeserializeOwned>(path: &str) -> Outcome<T> {
-    let outcome = node_client::request(path, ANSWER_WITHIN);
-    outcome.map_err(|error| format!("asking the Kubernetes API about the Node: {error}"))
+    let get = || -> Result<T, Box<dyn Error>> { Ok(serde_json::from_slice(get_as_node(path)?.as_bytes())?) };
+    get().map_err(|error| format!("asking the Kubernetes API about the Node: {error}"))
+}
+
+fn get_as_node(path: &str) -> Result<String, Box<dyn Error>> {
+    let kubeconfig = files::read(&Path::new(paths::KUBERNETES).join("node.conf"), KUBECONFIG_BYTES_MAX)?;
+    let kubeconfig: Value = serde_json::from_slice(&kubeconfig)?;
+    let server =
+        kubeconfig["clusters"][0]["cluster"]["server"].as_str().and_then(|url| url.strip_prefix("https://"));
+    let (server, pair) = (server.ok_or("node.conf names no server")?, Path::new(paths::NODE_PAIR));
+    let credentials = Credentials::Certificate(Identity::load(pair, pair)?);
+    let request = async { api::connect(server, credentials).await?.get_text(path).await };
+    Ok(node_http::block_on(async { timeout(ANSWER_WITHIN, request).await })?
+        .map_err(|_| "no answer in time")??)
 }

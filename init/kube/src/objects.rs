@@ -1,4 +1,4 @@
-//! The fields of Kubernetes' objects that commands read. The API leaves out fields with their zero value.
+//! The fields of Kubernetes' objects that Slipway reads. The API leaves out fields with their zero value.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,7 +7,8 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use node_api::health::{self, Condition};
 use node_api::reply::Alarm;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 macro_rules! objects {
     ($($item:item)*) => { $(
@@ -18,9 +19,11 @@ macro_rules! objects {
 }
 
 #[derive(Debug, Deserialize)]
+#[serde(bound = "T: Deserialize<'de>")]
 pub struct List<T> {
     #[serde(default)]
     pub metadata: ListMetadata,
+    #[serde(deserialize_with = "or_empty")]
     pub items: Vec<T>,
 }
 
@@ -43,9 +46,20 @@ objects! {
         pub resource_version: Option<String>,
         pub creation_timestamp: Option<Timestamp>,
         pub deletion_timestamp: Option<Timestamp>,
+        #[serde(deserialize_with = "or_empty")]
         pub labels: BTreeMap<String, String>,
+        #[serde(deserialize_with = "or_empty")]
         pub annotations: BTreeMap<String, String>,
         pub owner_references: Vec<Owner>,
+        pub managed_fields: Vec<ManagedFields>,
+    }
+
+    pub struct ManagedFields {
+        pub manager: String,
+    }
+
+    pub struct ConfigMap {
+        pub data: BTreeMap<String, String>,
     }
 
     pub struct Owner {
@@ -64,11 +78,8 @@ objects! {
         pub unschedulable: bool,
         #[serde(rename = "podCIDRs")]
         pub pod_cidrs: Vec<IpNet>,
-        pub taints: Vec<Taint>,
-    }
-
-    pub struct Taint {
-        pub key: String,
+        /// Untyped, because a patch must repeat all fields of other clients' taints.
+        pub taints: Vec<Value>,
     }
 
     pub struct NodeStatus {
@@ -88,7 +99,7 @@ objects! {
     pub struct LeaseSpec {
         pub holder_identity: Option<String>,
         pub lease_duration_seconds: u64,
-        pub renew_time: Option<String>,
+        pub renew_time: Option<Timestamp>,
     }
 
     pub struct Pod {
@@ -147,6 +158,7 @@ objects! {
     }
 
     pub struct WorkloadStatus {
+        pub available_replicas: u64,
         pub ready_replicas: u64,
         pub desired_number_scheduled: u64,
         pub number_ready: u64,
@@ -203,7 +215,14 @@ impl Node {
     }
 }
 
-#[cfg(test)]
-pub(crate) fn of<T: serde::de::DeserializeOwned>(value: &serde_json::Value) -> T {
-    T::deserialize(value).unwrap()
+impl Metadata {
+    /// The kind of object that replaces this one.
+    pub fn controller(&self) -> Option<&str> {
+        self.owner_references.iter().find(|owner| owner.controller).map(|owner| owner.kind.as_str())
+    }
+}
+
+/// Go writes some empty lists as `null`.
+pub fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
 }
