@@ -15,7 +15,7 @@ mod offer;
 mod partitions;
 mod record;
 pub mod replica;
-mod secure_boot;
+pub mod secure_boot;
 mod server;
 mod system;
 mod trial;

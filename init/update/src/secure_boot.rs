@@ -35,9 +35,8 @@ pub(super) fn admit(image: &[u8], linux: &[u8]) -> io::Result<()> {
         if is_trusted(image, &get("db", DATABASES)?, &get("dbx", DATABASES)?) != Some(true) {
             return Err(io::Error::other("no certificate of the firmware has signed the kernel"));
         }
-        let inner = authenticode::signed(linux).and_then(|signed| Signature::parse(signed.signature));
         let certificate =
-            inner.ok_or_else(|| io::Error::other("the inner kernel has no signature"))?.certificate;
+            signer(linux).ok_or_else(|| io::Error::other("the inner kernel has no signature"))?;
         let (variable, present) = (efi::path(directory, "MokListRT", SHIM), get("MokListRT", SHIM)?);
         if !entries(&present).contains(&certificate) {
             node_sys::kexec::make_writable(&variable)?;
@@ -48,8 +47,13 @@ pub(super) fn admit(image: &[u8], linux: &[u8]) -> io::Result<()> {
     efi::with_variables(admit).map(drop)
 }
 
+/// The certificate in a program's signature, unverified.
+pub fn signer(program: &[u8]) -> Option<&[u8]> {
+    Some(Signature::parse(authenticode::signed(program)?.signature)?.certificate)
+}
+
 /// Only for certificates that are in `allowed` themselves. The firmware also follows chains.
-fn is_trusted(image: &[u8], allowed: &[u8], revoked: &[u8]) -> Option<bool> {
+pub fn is_trusted(image: &[u8], allowed: &[u8], revoked: &[u8]) -> Option<bool> {
     let Signed { covered, signature } = authenticode::signed(image)?;
     let digest = covered.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
     let Signature { content, attributes, value, .. } = Signature::parse(signature)?;
@@ -117,7 +121,7 @@ fn entries(mut lists: &[u8]) -> Vec<&[u8]> {
     found
 }
 
-fn list(certificate: &[u8]) -> Vec<u8> {
+pub fn list(certificate: &[u8]) -> Vec<u8> {
     let size = OWNER + certificate.len();
     let sizes = [LIST_HEAD + size, 0, size].map(|size| u32::try_from(size).unwrap_or(0).to_le_bytes());
     [&X509[..], &sizes.concat(), &[0; OWNER], certificate].concat()

@@ -15,7 +15,7 @@ const AAAA: [u8; 4] = [0, 28, 0, 1];
 const NO_ADDRESS: Answer = Answer::Error("has no address");
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
+pub enum Answer {
     Addresses(Vec<IpAddr>),
     Error(&'static str),
     None,
@@ -62,7 +62,7 @@ fn query([high, low]: [u8; 2], name: &str, kind: [u8; 4]) -> Option<Vec<u8>> {
     (name.len() <= 254).then_some(query)
 }
 
-fn parse(query: &[u8], reply: &[u8]) -> Option<Answer> {
+pub fn parse(query: &[u8], reply: &[u8]) -> Option<Answer> {
     let header: &[u8; HEADER] = reply.first_chunk().filter(|header| query.starts_with(&header[..2]))?;
     match header[3] & 0x0f {
         0 => {}

@@ -2,7 +2,7 @@
 
 mod capture;
 mod console;
-mod dns;
+pub mod dns;
 mod filter;
 mod probe;
 mod read;
@@ -12,7 +12,6 @@ use std::io::{self, BufReader};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
 
 use machine_config::service::Group;
 use node_api::inspect::{AgentRequest, Probes};

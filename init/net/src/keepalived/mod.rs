@@ -8,7 +8,7 @@ mod address;
 mod listening;
 mod settings;
 mod task;
-pub(crate) mod tickle;
+pub mod tickle;
 
 use std::process::ExitCode;
 use std::thread;

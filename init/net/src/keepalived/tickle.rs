@@ -29,7 +29,7 @@ const ESTABLISHED: &str = "01";
 const TCP: u8 = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Connection {
+pub struct Connection {
     /// Of the VIP.
     port: u16,
     client: SocketAddr,
@@ -75,7 +75,7 @@ pub(super) fn serve(address: IpAddr, own: IpAddr, file: &Path) -> io::Result<()>
     }
 }
 
-fn established(table: &str, address: IpAddr) -> impl Iterator<Item = Connection> {
+pub fn established(table: &str, address: IpAddr) -> impl Iterator<Item = Connection> {
     table.lines().filter_map(move |line| {
         let mut words = line.split_whitespace().skip(1);
         let (local, client) = (endpoint(words.next()?)?, endpoint(words.next()?)?);
@@ -100,18 +100,18 @@ fn from_octets(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 impl Connection {
-    fn encode(self) -> Vec<u8> {
+    pub fn encode(self) -> Vec<u8> {
         [&self.port.to_be_bytes()[..], &self.client.port().to_be_bytes(), &octets(self.client.ip())].concat()
     }
 
-    fn decode(entry: &[u8]) -> Option<Self> {
+    pub fn decode(entry: &[u8]) -> Option<Self> {
         let (&[own_high, own_low, high, low], address) = entry.split_first_chunk()?;
         let client = SocketAddr::new(from_octets(address)?, u16::from_be_bytes([high, low]));
         Some(Self { port: u16::from_be_bytes([own_high, own_low]), client })
     }
 
     /// Firewalls let only old numbers pass. One of two opposite numbers is old, for the sequence and for the acknowledgement.
-    fn tickles(self, address: IpAddr) -> [Vec<u8>; 4] {
+    pub fn tickles(self, address: IpAddr) -> [Vec<u8>; 4] {
         [(0, 0), (0, 0x80), (0x80, 0), (0x80, 0x80)].map(|(sequence, acknowledged)| {
             let ports = [self.port, self.client.port()].map(u16::to_be_bytes).concat();
             // A header of five words, the flag ACK, and a window.

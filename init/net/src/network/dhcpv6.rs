@@ -33,10 +33,10 @@ const SOL_MAX_RT: u16 = 82;
 const ASSOCIATION: [u8; 12] = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Lease {
+pub struct Lease {
     pub address: Ipv6Addr,
     server: Vec<u8>,
-    renew_after: Duration,
+    pub renew_after: Duration,
 }
 
 pub(super) struct Dhcpv6 {
@@ -136,7 +136,7 @@ fn values(mut options: &[u8], code: u16) -> impl Iterator<Item = &[u8]> {
     all.flatten()
 }
 
-fn parse(options: &[u8], client: &[u8]) -> Option<Lease> {
+pub fn parse(options: &[u8], client: &[u8]) -> Option<Lease> {
     let seconds = |bytes: &[u8], at: usize| {
         Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?)).filter(|it| *it > 0)
     };

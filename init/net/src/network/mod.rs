@@ -3,7 +3,7 @@
 pub mod apply;
 pub mod boot_nic;
 pub mod dhcp;
-mod dhcpv6;
+pub mod dhcpv6;
 mod etc;
 pub mod interfaces;
 mod ipv6;

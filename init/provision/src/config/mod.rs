@@ -15,7 +15,7 @@ mod offer;
 mod record;
 mod task;
 mod trial;
-mod user_data;
+pub mod user_data;
 mod verdict;
 
 use std::fmt;

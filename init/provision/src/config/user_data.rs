@@ -18,7 +18,7 @@ const READS_MAX: u32 = 100_000;
 
 /// At most `limit` bytes. None for other volumes, and without user data or with some for cloud-init, as Proxmox adds
 /// by default.
-pub(super) fn read(device: &File, limit: u64) -> Option<Result<Vec<u8>, String>> {
+pub fn read(device: &File, limit: u64) -> Option<Result<Vec<u8>, String>> {
     let (path, bytes) = match iso9660::Volume::open(device) {
         Some(volume) => path_for(&volume.label).map(|path| (path, volume.read(path, limit)))?,
         None => fat_path(device).map(|path| (path, read_fat(device, path, limit)))?,

@@ -1,10 +1,14 @@
 //! One file per target. A target panics if the parser does, or if the result is wrong.
 
+mod authenticode;
 mod control;
 mod dhcp;
+mod dhcpv6;
 mod disk;
 mod disk_formats;
+mod dns;
 mod http;
+mod iso9660;
 mod netboot;
 mod notify;
 mod overlay;
@@ -13,6 +17,7 @@ mod reply;
 mod request;
 mod spec;
 mod tang;
+mod vip_connections;
 
 #[derive(Debug)]
 pub struct Target {
@@ -30,7 +35,10 @@ macro_rules! targets {
     };
 }
 
-targets! { control dhcp disk disk_formats http netboot notify overlay pipe reply request spec tang }
+targets! {
+    authenticode control dhcp dhcpv6 disk disk_formats dns http iso9660 netboot notify overlay
+    pipe reply request spec tang vip_connections
+}
 
 #[cfg(test)]
 mod tests {
