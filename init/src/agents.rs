@@ -56,6 +56,7 @@ fn find(name: &str) -> Option<fn() -> Outcome> {
             Ok(())
         }),
         "pki" => Some(|| Ok(pki::run()?)),
+        "reenrol" => Some(|| Ok(enrol::run_again(&HOST)?)),
         "unlock" => Some(disk::unlock::run),
         "update" => Some(|| Ok(update::run()?)),
         _ => None,

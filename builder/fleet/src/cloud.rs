@@ -48,7 +48,7 @@ pub fn user_data(cluster: &Path, name: &MachineName) -> Result<String> {
     Ok(signed)
 }
 
-fn envelope(cluster: &Path, name: &MachineName) -> Result<String> {
+pub(crate) fn envelope(cluster: &Path, name: &MachineName) -> Result<String> {
     let path = directory::config_path(cluster, name);
     fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
 }

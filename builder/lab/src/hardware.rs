@@ -76,6 +76,9 @@ pub struct HardwareArgs {
     /// Add the USB NIC of a server's management controller (BMC). Its link is up, but it reaches no network
     #[arg(long)]
     pub bmc: bool,
+    /// Attach no config disks, so that the machines wait for `slipway cluster apply --enrol`
+    #[arg(long, requires = "no_wait")]
+    no_config: bool,
     /// Add a TPM 2.0. Needs the program swtpm
     #[arg(long, requires = "boot")]
     pub tpm: bool,
@@ -193,7 +196,7 @@ impl HardwareArgs {
             // For a mirror. OVMF drops the boot entries of disks without an index.
             disks.iter_mut().zip(0..).for_each(|(disk, index)| disk.boot_index = Some(index));
         }
-        if !self.boot.is_some_and(Medium::is_network) {
+        if !self.no_config && !self.boot.is_some_and(Medium::is_network) {
             disks.push(Disk::read_only(crate::setup::CONFIG_DISK));
         }
         for disk in disks.iter_mut().filter(|disk| disk.device == DiskDevice::default()) {

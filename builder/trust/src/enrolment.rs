@@ -30,6 +30,8 @@ pub enum EnrolmentError {
     Open,
     #[error("a code has 12 letters and digits, such as 7KQM-3XWD-P9HT")]
     Code,
+    #[error("the code is wrong: compare it with the machine's console, where it changes at each boot")]
+    WrongCode,
 }
 
 /// A request for a config. Only `key` is proven; all else selects the machine. Older servers ignore unknown fields.
@@ -149,6 +151,13 @@ impl From<PublicKey> for String {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Code(String);
+
+impl Code {
+    /// The code of a key that is thrown away.
+    pub(crate) fn random() -> Self {
+        KeyPair::generate().public().code()
+    }
+}
 
 impl fmt::Display for Code {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

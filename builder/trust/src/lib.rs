@@ -3,6 +3,7 @@
 pub mod disk_secret;
 pub mod enrolment;
 pub mod envelope;
+pub mod pairing;
 pub mod pki;
 #[cfg(feature = "signing")]
 pub mod signing;

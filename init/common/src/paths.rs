@@ -21,6 +21,8 @@ pub const BINDING: &str = "/state/config/binding.toml";
 pub const ACCEPTED: &str = "/state/config/accepted.slipway";
 /// The config that the machine got over the network, still signed.
 pub const ENROLLED: &str = "/run/slipway/enrol/machine.slipway";
+/// The same for a machine whose disk is formatted already.
+pub const REENROLLED: &str = "/run/slipway/reenrol/machine.slipway";
 /// What a cloud says about this machine.
 pub const INSTANCE: &str = "/run/slipway/enrol/instance.json";
 /// The disk that an operator has chosen in `slipway serve`, if the machine could not choose one.

@@ -8,7 +8,7 @@ use std::path::Path;
 use machine_config::service::{ServiceSpec, Table, layout};
 
 /// Services without a start timeout, and what they may wait for.
-const WITHOUT_TIMEOUT: [(&str, &str); 21] = [
+const WITHOUT_TIMEOUT: [(&str, &str); 22] = [
     ("clock", "a time server"),
     ("cluster", "the API server"),
     ("config", "a config disk"),
@@ -23,6 +23,7 @@ const WITHOUT_TIMEOUT: [(&str, &str); 21] = [
     ("member", "an operator, or room in its pool"),
     ("node-volumes", "a disk, or its repair"),
     ("nvidia-cdi", "many GPUs"),
+    ("reenrol", "an operator who enrols the machine"),
     ("storage", "a disk, or its repair"),
     ("unlock", "the service storage"),
     ("wait-api", "the API server"),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use image_format::disk::{DISK_BYTES, ESP};
 use image_format::medium;
+use machine_config::MachineConfig;
 use machine_config::machine::DiskSelector;
 use machine_config::volumes::VolumeName;
 use node_common::notify::Notifier;
@@ -69,18 +70,30 @@ impl Disks {
         })
     }
 
-    /// Notices devices that appear, for a later [`Self::look`].
-    pub fn settle(&mut self) {
-        self.settling.is_over();
+    /// Notices devices that appear, for a later [`Self::look`]. Returns true when further ones are unlikely.
+    pub fn settle(&mut self) -> bool {
+        self.settling.is_over()
     }
 
-    fn find(&mut self) -> Found {
+    pub fn list() -> Vec<enrolment::Disk> {
+        observe::list_disks().iter().map(Disk::offer).collect()
+    }
+
+    /// Whether a disk has STATE in any condition. Only the storage agent can tell whether that holds a config.
+    pub fn have_state() -> bool {
+        use Content::{Damaged, Reflashed, Slipway};
+        observe::list_disks()
+            .iter()
+            .any(|disk| matches!(disk.content, Slipway | Damaged | Reflashed | Content::Reset(_)))
+    }
+
+    fn find(&mut self, offered: Option<MachineConfig>) -> Found {
         let is_complete = !self.runs_from_medium || self.settling.is_over();
         let mut disks = one_of_each_mirror(observe::list_disks(), self.booted.as_deref());
         let in_use = disks.iter().filter(|disk| disk.content == Content::Slipway).count();
         // The config selects a disk. With a medium it also says which machine this is.
         let is_needed = self.booted.is_none() && (in_use == 0 || self.runs_from_medium);
-        let config = if is_needed { (self.host.new_config)() } else { None };
+        let config = if is_needed { offered.or_else(self.host.new_config) } else { None };
         if self.booted.is_none() && (in_use > 1 || config.is_some()) {
             observe::find_owners(self.host, &mut disks, config.as_ref());
         }
@@ -96,9 +109,9 @@ impl Disks {
         Found { disks, selector, wipe, install, has_mirror, confirmed: confirmed(), is_complete }
     }
 
-    /// Looks for the disk, as the storage agent will do.
-    pub fn look(&mut self) -> Progress {
-        let found = self.find();
+    /// Looks for the disk, as the storage agent will do. `offered` is a config that the machine has not accepted yet.
+    pub fn look(&mut self, offered: Option<MachineConfig>) -> Progress {
+        let found = self.find(offered);
         match found.choose(self.booted.as_deref()) {
             _ if !found.is_complete => Progress::Searching,
             Choice::Wait(problem) => Progress::Waiting {
@@ -152,7 +165,7 @@ fn confirmed() -> Option<enrolment::Disk> {
 pub(super) fn prepare(early: &mut Early) -> Result<Prepared, StorageError> {
     let mut finder = Disks::new(early.host)?;
     loop {
-        let found = finder.find();
+        let found = finder.find(None);
         let choice = found.choose(finder.booted.as_deref());
         let is_certain = matches!(choice, Choice::Use(Disk { owner: Owner::This, .. }));
         if !found.is_complete && !is_certain {

@@ -1,6 +1,7 @@
 //! Every way to boot and install a machine.
 
 mod emulated_cluster;
+mod enrolment;
 mod integrity;
 mod media;
 mod network;
@@ -10,7 +11,7 @@ mod user_data;
 use libtest_mimic::Trial;
 
 pub fn trials() -> Vec<Trial> {
-    [integrity::trials(), vec![media::without_firmware()], vec![user_data::trial()]]
+    [enrolment::trials(), integrity::trials(), vec![media::without_firmware()], vec![user_data::trial()]]
         .into_iter()
         .flatten()
         .collect()
@@ -18,7 +19,7 @@ pub fn trials() -> Vec<Trial> {
 
 pub fn on_qemu() -> Vec<Trial> {
     [
-        vec![integrity::on_qemu()],
+        vec![enrolment::on_qemu(), integrity::on_qemu()],
         emulated_cluster::on_qemu(),
         media::on_qemu(),
         network::on_qemu(),

@@ -4,9 +4,9 @@ use anyhow::Result;
 use cluster::{age_file, git};
 use fleet::changes::{Review, Signer};
 use machine_config::MachineName;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{ClusterArgs, change, marked, rehearse};
+use super::{ClusterArgs, change, enrol, marked, rehearse};
 use crate::Context;
 use crate::node::confirm::confirm;
 
@@ -17,6 +17,10 @@ pub struct Args {
     /// Only show what would change. This works in an encrypted directory even without an age key
     #[arg(long)]
     dry_run: bool,
+    /// Send the first config of machine NAME to the server that shows ADDRESS on its console. Shows the server's NICs
+    /// and disks, and asks for the code on its console unless you pass it. Can be repeated
+    #[arg(long, alias = "enroll", value_name = "NAME=ADDRESS[,CODE]")]
+    enrol: Vec<enrol::Enrolment>,
     /// Erase the config and all data of removed machines before they shut down. Default: leave their disks untouched
     #[arg(long)]
     reset: bool,
@@ -33,9 +37,14 @@ pub struct Args {
 
 pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     let directory = args.cluster.directory.path()?;
-    if args.dry_run && !args.rehearsal.rehearse && git::is_encrypted(directory) && !age_file::may_have_key() {
+    if args.dry_run
+        && args.enrol.is_empty()
+        && !args.rehearsal.rehearse
+        && git::is_encrypted(directory)
+        && !age_file::may_have_key()
+    {
         context.progress.note("without an age key, only changes of the description and its files are shown");
-        print(&Review::without_secrets(directory, &context.catalog()?, args.reset)?, context);
+        print(&Review::without_secrets(directory, &context.catalog()?, args.reset)?, Vec::new(), context);
         return Ok(());
     }
     change(&args.cluster, Signer::OwnKey, context, async |cluster| {
@@ -43,8 +52,9 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
             cluster.overwrite().await?;
         }
         let configs = cluster.edited(args.reset)?;
+        let enrolments = enrol::approve(&args.enrol, cluster, args.dry_run).await?;
         if args.dry_run || !context.json {
-            print(&cluster.review(&configs)?, context);
+            print(&cluster.review(&configs)?, enrolments, context);
         }
         match cluster.lasting_change() {
             Some(warning) if args.dry_run || args.yes => context.progress.note(warning),
@@ -63,12 +73,12 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<()> {
     })
 }
 
-fn print(review: &Review, context: &Context) {
+fn print(review: &Review, enrolments: Vec<Value>, context: &Context) {
     if context.json {
         let change = |(change, machines)| json!({ "change": change, "machines": machines });
-        return println!("{}", marked(review.changes.iter().map(change).collect()));
+        return println!("{}", marked(review.changes.iter().map(change).chain(enrolments).collect()));
     }
-    if review.changes.is_empty() {
+    if review.changes.is_empty() && enrolments.is_empty() {
         println!("cluster.toml has no changes");
     }
     for (change, machines) in &review.changes {

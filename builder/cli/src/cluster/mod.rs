@@ -3,6 +3,7 @@
 mod apply;
 mod directory_arg;
 mod encrypt;
+mod enrol;
 mod example;
 mod kubeconfig;
 mod moving;

@@ -107,7 +107,7 @@ pub(super) fn failures<T>(replies: &[Reply<T>]) -> usize {
     replies.iter().filter(|(_, reply)| reply.as_ref().is_err_and(is_failure)).count()
 }
 
-pub(super) fn bytes(bytes: u64) -> String {
+pub(crate) fn bytes(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }
 

@@ -87,14 +87,18 @@ impl Cluster<'_> {
     }
 
     /// Before the rollout, because new members of etcd can only start together.
-    pub(super) async fn complete_stubs(&self) -> Result<()> {
-        if self.plan.system.platform.is_none() {
+    pub(super) async fn boot_new_machines(&self) -> Result<()> {
+        let has_stubs = self.plan.system.platform.is_some();
+        if !has_stubs && self.enrolled.is_empty() {
             return Ok(());
         }
         let fleet = Fleet { api: None, ..self.fleet(&[])? };
         let mut listed = fleet.target.clone();
-        listed.machines.retain(|machine| machine.name.parse().is_ok_and(|name| self.plan.has(&name)));
+        listed
+            .machines
+            .retain(|machine| has_stubs && machine.name.parse().is_ok_and(|name| self.plan.has(&name)));
         let mut names = BTreeSet::from_iter(cloud::complete_stubs(&self.directory, &listed).await?);
+        names.extend(self.enrolled.iter().cloned());
         if names.is_empty() {
             return Ok(());
         }

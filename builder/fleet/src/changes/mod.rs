@@ -10,6 +10,7 @@ mod behind;
 mod ca;
 mod deliver;
 mod encrypt;
+mod enrol;
 mod members;
 mod moving;
 mod objects;
@@ -23,6 +24,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
+use trust::enrolment::Code;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use cluster::copy::{self, Described};
@@ -82,6 +84,10 @@ pub struct Cluster<'a> {
     lacks_api: Cell<bool>,
     /// During a move: where the machines answer.
     located: Option<Target>,
+    /// Waiting machines with their verified codes.
+    approved: Vec<(enrol::WaitingMachine, Code)>,
+    /// The names of these machines, and of those that an interrupted command has enrolled.
+    enrolled: Vec<String>,
     /// Ends with this process.
     _lock: File,
 }
@@ -148,6 +154,8 @@ impl<'a> Cluster<'a> {
             changes_objects: false,
             lacks_api: Cell::new(false),
             located: None,
+            approved: Vec::new(),
+            enrolled: Vec::new(),
             _lock: lock,
         })
     }
@@ -289,7 +297,8 @@ impl<'a> Cluster<'a> {
         let leaving = removed.iter().filter_map(|name| self.current.get(name).cloned());
         write_inventory(&self.directory, &Inventory::of(&self.plan).with(leaving))?;
         self.save_for_git()?;
-        self.complete_stubs().await?;
+        self.enrol_approved().await?;
+        self.boot_new_machines().await?;
         let known = self.target()?;
         self.deliver(&removed, &new, relabelled, old_api).await?;
         self.refuse_missed_members(&known)?;

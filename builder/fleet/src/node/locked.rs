@@ -86,7 +86,7 @@ async fn receive(stream: &mut BufReader<TcpStream>) -> Result<Greeting> {
     serde_json::from_slice(&line).context("reading its state")
 }
 
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 

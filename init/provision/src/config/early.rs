@@ -34,12 +34,16 @@ pub(super) fn store(config: &MachineConfig) -> Result<(), FileError> {
     Ok(())
 }
 
-/// A first config may come after the disk was formatted. The machine then reboots, before any secret is on a plain disk.
-pub(super) fn encrypt_first(config: &MachineConfig, notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
+pub(crate) fn must_encrypt_first(config: &MachineConfig) -> bool {
     let is_late = ![paths::DISK_SECRET, paths::ACCEPTED, paths::EARLY_CONFIG]
         .iter()
         .any(|path| Path::new(path).exists());
-    if is_late && config.system.disk_encryption.is_some() {
+    is_late && config.system.disk_encryption.is_some()
+}
+
+/// A first config may come after the disk was formatted. The machine then reboots, before any secret is on a plain disk.
+pub(super) fn encrypt_first(config: &MachineConfig, notifier: &mut Notifier) -> Result<(), ConfigAgentError> {
+    if must_encrypt_first(config) {
         store(config)?;
         let reason = "the config needs an encrypted disk";
         notifier.status(reason);

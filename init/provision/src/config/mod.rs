@@ -23,6 +23,7 @@ use std::path::Path;
 
 use choice::{Candidate, Choice, Source, choose};
 use disk::record::Record;
+pub(crate) use early::must_encrypt_first;
 use image_format::disk::STATE;
 use jiff::Timestamp;
 use machine_config::MachineConfig;
@@ -125,14 +126,19 @@ pub fn is_on_a_disk() -> bool {
         .any(|found| found.bytes.is_ok())
 }
 
+/// Whether any config is attached or enrolled, even an invalid one.
+pub(crate) fn is_offered() -> bool {
+    !observe::offered().is_empty()
+}
+
 /// Checks a config from the network, before STATE exists.
-pub fn check(envelope: &[u8]) -> Result<(), String> {
+pub fn check(envelope: &[u8]) -> Result<MachineConfig, String> {
     let candidate = Candidate { source: Source::Enrolment, bytes: Ok(envelope.to_vec()) };
     let choice = decide(vec![candidate], None).map_err(|error| error.to_string())?;
-    match choice.refused.first() {
-        Some((_, reason)) => Err(reason.to_string()),
-        None => Ok(()),
-    }
+    choice
+        .accepted
+        .map(|it| it.config)
+        .ok_or_else(|| choice.refused.iter().map(|(_, reason)| reason.to_string()).collect())
 }
 
 fn accepted(candidates: Vec<Candidate>, bound_to: Option<Binding>) -> Option<MachineConfig> {

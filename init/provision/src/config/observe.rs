@@ -60,7 +60,11 @@ pub(super) fn in_file(path: &Path, source: Source) -> Option<Candidate> {
 /// Reads the configs from outside the machine: on disks, and from the network.
 pub(super) fn offered() -> Vec<Candidate> {
     let mut candidates = on_disks(Path::new("/sys/class/block"), Path::new("/dev"));
-    candidates.extend(in_file(Path::new(paths::ENROLLED), Source::Enrolment));
+    candidates.extend(
+        [paths::ENROLLED, paths::REENROLLED]
+            .iter()
+            .filter_map(|path| in_file(path.as_ref(), Source::Enrolment)),
+    );
     candidates
 }
 

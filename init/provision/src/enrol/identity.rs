@@ -2,8 +2,13 @@
 
 use std::path::Path;
 
-use node_common::files;
+use disk::Disks;
+use image_format::medium;
+use net::network::nic::{Hints, candidates};
+use net::network::{NET_CLASS, observe};
+use node_common::{files, paths};
 use trust::enrolment::{PublicKey, Request};
+use trust::pairing::{Hardware, Nic};
 
 use crate::config;
 
@@ -11,15 +16,32 @@ const SIZE_MAX: u64 = 4096;
 
 /// `sys` is /sys.
 pub(super) fn request(key: PublicKey, sys: &Path) -> Request {
-    let smbios = |name: &str| {
-        let text = files::read_text(&sys.join("class/dmi/id").join(name), SIZE_MAX).ok()?;
-        Some(text.trim().to_owned()).filter(|text| !text.is_empty())
-    };
     Request {
         key,
         macs: config::macs(&sys.join("class/net")),
-        uuid: smbios("product_uuid"),
-        serial: smbios("product_serial"),
+        uuid: smbios(sys, "product_uuid"),
+        serial: smbios(sys, "product_serial"),
+    }
+}
+
+pub(super) fn smbios(sys: &Path, name: &str) -> Option<String> {
+    let text = files::read_text(&sys.join("class/dmi/id").join(name), SIZE_MAX).ok()?;
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+pub(super) fn hardware() -> Hardware {
+    let nics = candidates(&observe::nics(Path::new(NET_CLASS)), Hints::default()).unwrap_or_default();
+    let nics = nics.into_iter().map(|nic| Nic {
+        name: nic.name,
+        mac: nic.mac.to_string(),
+        driver: nic.device.driver,
+        has_carrier: nic.has_carrier,
+    });
+    Hardware {
+        serial: smbios(Path::new("/sys"), "product_serial"),
+        nics: nics.collect(),
+        disks: Disks::list(),
+        runs_from_medium: Path::new(paths::MEDIUM).join(medium::SLOT).exists(),
     }
 }
 

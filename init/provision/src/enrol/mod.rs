@@ -7,7 +7,7 @@
 //!
 //! If the machine cannot choose its disk, the agent sends the list of disks, and receives the operator's choice.
 //!
-//! In a cloud, the agent reads the user data instead.
+//! In a cloud, the agent reads the user data instead. Without a server or a cloud, it waits for an operator.
 
 mod arguments;
 mod client;
@@ -17,5 +17,6 @@ mod network;
 mod stub;
 mod task;
 mod user_data;
+mod waiting;
 
-pub use task::{EnrolError, run};
+pub use task::{EnrolError, run, run_again};

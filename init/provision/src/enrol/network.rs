@@ -1,6 +1,7 @@
 //! A temporary address by DHCP. The network agent later configures the NIC from the config.
 
 use std::io;
+use std::net::IpAddr;
 
 use net::network::apply::{LinkError, Links};
 use net::network::dhcp::{Dhcp, Event};
@@ -31,6 +32,10 @@ impl Address {
         apply(links, &dhcp, &plan).await?;
         tracing::info!(nic = dhcp.nic().name, address = %plan.address, "has a temporary address");
         Ok(Self { dhcp, plan })
+    }
+
+    pub(super) fn ip(&self) -> IpAddr {
+        self.plan.address.addr()
     }
 
     pub(super) fn interface(&self) -> u32 {

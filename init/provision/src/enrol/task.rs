@@ -17,6 +17,7 @@ use super::arguments::{self, Arguments, BadUrl};
 use super::client::{self, Reply};
 use super::link::Turns;
 use super::network::{Address, AddressError};
+use super::waiting::{self, Stage};
 use super::{identity, user_data};
 use crate::config;
 
@@ -33,6 +34,8 @@ pub enum EnrolError {
     Runtime(#[source] io::Error),
     #[error(transparent)]
     Argument(#[from] BadUrl),
+    #[error("listening on the port of the node API: {0}")]
+    Listen(#[source] io::Error),
     #[error("the kernel argument {0}")]
     Metadata(String),
     #[error(transparent)]
@@ -56,12 +59,18 @@ pub fn run(host: &'static Host) -> Result<(), EnrolError> {
         (Some(Ok(arguments)), _) => runtime.block_on(enrol(host, &arguments, &mut notifier)),
         (Some(Err(error)), _) => Err(error.into()),
         (None, Some(platform)) => runtime.block_on(user_data::fetch(platform, &cmdline, &mut notifier)),
-        (None, None) => Ok(()),
+        (None, None) => runtime.block_on(waiting::wait(host, Stage::BeforeStorage, &mut notifier)),
     };
     if let Err(error) = &outcome {
         notifier.problem(&error.to_string());
     }
     outcome
+}
+
+/// For a machine that has mounted its disk and found no config there, as after a reset.
+pub fn run_again(host: &'static Host) -> Result<(), EnrolError> {
+    node_http::block_on(waiting::wait(host, Stage::AfterStorage, &mut Notifier::from_environment()))
+        .map_err(EnrolError::Runtime)?
 }
 
 async fn enrol(
@@ -127,7 +136,7 @@ async fn choose_disk(
 ) -> Result<(), EnrolError> {
     let url = arguments.url.with_path(DISK);
     loop {
-        let (problem, disks) = match disks.look() {
+        let (problem, disks) = match disks.look(None) {
             Progress::Found => return Ok(()),
             Progress::Searching => {
                 sleep(SEARCH_POLL).await;
@@ -189,7 +198,7 @@ async fn request(
         }
     };
     let checked = match key.open(&sealed) {
-        Ok(envelope) => config::check(&envelope).map(|()| envelope),
+        Ok(envelope) => config::check(&envelope).map(|_| envelope),
         Err(error) => Err(error.to_string()),
     };
     match checked {

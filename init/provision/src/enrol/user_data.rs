@@ -98,7 +98,7 @@ async fn attempt(
     };
     network()?;
     notifier.status(WAITS_FOR_CONFIG);
-    let accept = |envelope: &[u8]| config::check(envelope).and_then(|()| store(paths::ENROLLED, envelope));
+    let accept = |envelope: &[u8]| config::check(envelope).and_then(|_| store(paths::ENROLLED, envelope));
     let outcome = timeout(STUB_TURN, stub::serve(stub, accept)).await.map_err(|_| WAITS_FOR_CONFIG)?;
     outcome.map_err(|error| format!("using the stub in the user data: {error}"))
 }

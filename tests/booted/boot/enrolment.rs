@@ -1,0 +1,136 @@
+//! Machines without a config wait for `slipway cluster apply --enrol`.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use e2e::cli::{self, text};
+use e2e::cluster::Cluster;
+use e2e::machine::{Machine, Setup};
+use e2e::terminal::Terminal;
+use e2e::{commands, expect, shared, wait};
+use libtest_mimic::Trial;
+
+const WAITING: &[&str] = &["enrol: ", "waiting for a config at"];
+const EMULATED: Duration = Duration::from_mins(15);
+
+pub fn trials() -> Vec<Trial> {
+    vec![
+        shared::alone("boot::enrolment::a_wrong_code_signer_or_disk_changes_nothing", refusals),
+        shared::alone("boot::enrolment::a_reset_machine_is_enrolled_and_encrypted_again", after_reset),
+        shared::alone("boot::enrolment::three_servers_form_a_cluster", || three_servers(false)),
+    ]
+}
+
+pub fn on_qemu() -> Trial {
+    shared::alone("boot::enrolment::one_stick_installs_three_servers", || three_servers(true))
+}
+
+/// The address and the code in a console line.
+fn shown(line: &str) -> Result<(&str, &str)> {
+    let rest = line.split_once("config at ").and_then(|(_, rest)| rest.split(':').next());
+    rest.and_then(|rest| rest.split_once(" with the code ")).with_context(|| format!("reading {line:?}"))
+}
+
+/// Uses the last code on the console.
+fn enrol(setup: &Setup, machine: &Machine<'_>, options: &[&str]) -> Result<String> {
+    let console = machine.console()?;
+    let (address, code) = shown(console.lines().rfind(|line| line.contains(WAITING[1])).context("no code")?)?;
+    apply(setup, &[&["--enrol", &format!("lb1={address},{code}")], options].concat())
+}
+
+fn apply(setup: &Setup, options: &[&str]) -> Result<String> {
+    cli::run([&["cluster", "apply", &text(&setup.path("cluster"))], options].concat())
+}
+
+fn refusals() -> Result<()> {
+    let setup = &Setup::new("e2e-enrol")?;
+    let disks = [setup.blank_disk("a.img")?, setup.blank_disk("b.img")?];
+    let machine = &setup.boot_by_uml(&[&disks[0], &disks[1]], &["--no-config"])?;
+    machine.wait_for_line(WAITING, 0)?;
+    ensure!(setup.client().error("lb1", &["status"])?.contains("--enrol"));
+    let listed = apply(setup, &["--enrol=lb1=10.77.0.10", "--dry-run", "--json"])?;
+    ensure!(["52:54:00:4d:00:10", "ubdb", "ubdc"].iter().all(|word| listed.contains(word)), "{listed}");
+    expect::error(apply(setup, &["--enrol=lb1=10.77.0.10"]), "add the code")?;
+    expect::error(apply(setup, &["--enrol=lb1=10.77.0.10,7KQM-3XWD-P9HT"]), "the code is wrong")?;
+    expect::error(enrol(setup, machine, &[]), "several disks are blank")?;
+
+    // The machine leaves its DHCP address for the one in the config.
+    let (description, directory) = (setup.path("cluster.toml"), setup.path("cluster"));
+    let moved = fs::read_to_string(&description)?.replace("10.77.0.10", "10.77.0.50");
+    fs::write(&description, moved.replace("role = \"lb\"", "role = \"lb\"\ndisk = \"/dev/ubdc\""))?;
+    cli::run(["lab", "forward", "--lab=e2e-enrol", "10.77.0.50:7443"])?;
+    let create = |options: &[&str]| {
+        fs::remove_dir_all(&directory)?;
+        cli::run([&["cluster", "new", &text(&description), "--output", &text(&directory)], options].concat())
+    };
+    let foreign = ["--key", "builder/cli/tests/releases/config.key"];
+    create(&foreign)?;
+    expect::error(enrol(setup, machine, &foreign), "which is not trusted here")?;
+    let is_blank = |n: usize| fs::metadata(&disks[n]).map(|disk| disk.blocks() == 0);
+    ensure!(is_blank(0)? && is_blank(1)?, "a disk was written before the enrolment");
+
+    create(&[])?;
+    enrol(setup, machine, &[])?;
+    ensure!(is_blank(0)? && !is_blank(1)?, "the machine does not use the selected disk");
+    let network = commands::run(setup, &["network"])?;
+    ensure!(network.contains("10.77.0.50/24") && !network.contains("10.77.0.10/"), "{network}");
+    enrol(setup, machine, &[]).context("repeating the command")?;
+    machine.order("kill").and_then(|()| machine.order("start"))?;
+    machine.wait_for_line(&["machine: up"], 1).map(drop)
+}
+
+fn after_reset() -> Result<()> {
+    let setup = &Setup::described("e2e-reenrol", |demo| e2e::descriptions::encrypted(demo, ""))?;
+    let disk = setup.blank_disk("disk.img")?;
+    fs::File::options().write(true).open(&disk)?.set_len(1 << 30)?;
+    let machine = &setup.boot_by_uml(&[&disk], &["--no-config"])?;
+    machine.wait_for_line(WAITING, 0)?;
+    enrol(setup, machine, &[])?;
+    setup.client().text(&["reset", "lb1", "--yes"])?;
+    machine.wait_for_line(WAITING, 1)?;
+    expect::error(enrol(setup, machine, &[]), "must reboot to encrypt")?;
+    machine.wait_for_line(WAITING, 2)?;
+    enrol(setup, machine, &[])?;
+    machine.order("kill").and_then(|()| machine.order("start"))?;
+    machine.wait_for_line(&["locked: "], 0).map(drop)
+}
+
+/// The steps of docs/start/first-cluster.md. The operator types the codes.
+fn three_servers(from_stick: bool) -> Result<()> {
+    let description = include_str!("../../../profiles/examples/three.toml")
+        .replace("role = \"single\"", &format!("role = \"single\"\ninstall = {from_stick}"));
+    let boot: &[&str] = if from_stick { &["--boot=usb"] } else { &["--driver=uml"] };
+    let cluster = Cluster::boot_with(&description, &[boot, &["--no-config", "--no-wait"]].concat())?;
+    let (directory, names) = (text(&cluster.files()), ["s1", "s2", "s3"]);
+    let (mut options, mut codes) = (Vec::new(), Vec::new());
+    for name in names {
+        let line = cluster.wait_for_line(name, WAITING, 0, EMULATED)?;
+        println!("{line}");
+        let (address, code) = shown(&line)?;
+        options.push(format!("--enrol={name}={address}"));
+        codes.push(code.to_owned());
+    }
+    let only_one = cli::run(["cluster", "apply", &directory, &format!("{},{}", options[0], codes[0])]);
+    expect::error(only_one, "add --enrol for s2, s3")?;
+    let mut terminal =
+        Terminal::start(&["cluster", "apply", &directory, &options[0], &options[1], &options[2]])?;
+    // The first code is that of another server.
+    for (typed, n) in [1, 0, 1, 2].into_iter().enumerate() {
+        wait::until("the command asks for a code", wait::TIMEOUT, || {
+            let screen = terminal.lines().join("\n");
+            ensure!(screen.matches("Code on its console").count() > typed, "{screen}");
+            Ok(())
+        })?;
+        terminal.press(&format!("{}\n", codes[n]))?;
+    }
+    let status = terminal.end(EMULATED)?;
+    println!("{}", terminal.lines().join("\n").trim_end());
+    ensure!(status.success(), "slipway cluster apply ended with {status}");
+    for name in names.iter().filter(|_| from_stick) {
+        cluster.wait_for_line(name, &["install: ", "the medium can be removed"], 0, EMULATED)?;
+    }
+    println!("{}", cli::run(["health", "--cluster", &directory, "--wait"])?);
+    Ok(())
+}
