@@ -6,12 +6,14 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 use cluster::directory;
 use cluster::node_api::NodeApi;
+use hyper::StatusCode;
 use jiff::Timestamp;
-use machine_config::platform::{STUB, WAITS_FOR_CONFIG};
+use machine_config::platform::STUB;
 use machine_config::{MachineConfig, MachineName};
 use node_api::Verb;
 use serde::de::IgnoredAny;
 
+use crate::node::client::has_status;
 use crate::node::{ApiRequest, Connection, Target, fan_out};
 
 /// With a stub's key, a reader of user data could pose as the machine.
@@ -57,7 +59,8 @@ pub(crate) fn envelope(cluster: &Path, name: &MachineName) -> Result<String> {
 pub async fn complete_stubs(cluster: &Path, target: &Target) -> Result<Vec<String>> {
     let mut completed = Vec::new();
     for (machine, reply) in fan_out::send::<IgnoredAny>(target, &ApiRequest::new(Verb::Version)).all().await {
-        if reply.is_err_and(|error| error.to_string().ends_with(WAITS_FOR_CONFIG)) {
+        // Only a stub refuses to tell its version with this status.
+        if reply.is_err_and(|error| has_status(&error, StatusCode::CONFLICT)) {
             let request =
                 ApiRequest::new(Verb::Configure).with_text(envelope(cluster, &machine.name.parse()?)?);
             let sending =

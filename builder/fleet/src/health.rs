@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{StreamExt as _, stream};
+use hyper::StatusCode;
 use kube::objects::{List, Node};
 use machine_config::machine::Cluster;
 use machine_config::{Part, PlainConfig};
@@ -17,6 +18,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::kubernetes::Kubernetes;
+use crate::node::client::has_status;
 use crate::node::{Machine, Target};
 use crate::probe;
 use crate::rollout::Fleet;
@@ -149,11 +151,19 @@ async fn dns(fleet: &Fleet) -> Result<String> {
     summarise(on_each(&workers, check).await, "workers reach CoreDNS")
 }
 
-/// The Service leads only to pods of CoreDNS that pass their readiness probe.
 pub(crate) async fn dns_answers(target: &Target, machine: &Machine, cluster: &Cluster) -> Result<()> {
-    let connect = Check::Tcp { host: cluster.dns_service_address().to_string(), port: 53 };
-    match probe::run(target, machine, vec![connect]).await?.pop().context("the probe has no result")? {
-        result if result.fault.is_some() => bail!("connecting to CoreDNS: {}", result.text),
+    let (host, name) =
+        (cluster.dns_service_address().to_string(), format!("kubernetes.default.svc.{}", cluster.domain));
+    let query = Check::Dns { name: Some(name.clone()), server: Some(host.clone()) };
+    let results = match probe::run(target, machine, vec![query]).await {
+        // Versions before 0.4.0 can only connect. The Service leads to pods that pass their readiness probe.
+        Err(error) if has_status(&error, StatusCode::BAD_REQUEST) => {
+            probe::run(target, machine, vec![Check::Tcp { host, port: 53 }]).await
+        }
+        results => results,
+    };
+    match results?.pop().context("the probe has no result")? {
+        result if result.fault.is_some() => bail!("asking CoreDNS for {name}: {}", result.text),
         _ => Ok(()),
     }
 }

@@ -104,7 +104,25 @@ fn health(shared: &Shared) -> Result<()> {
         outcome?;
         client.text(&["health", "--wait"])?;
     }
-    Ok(())
+    // CoreDNS stays ready and accepts connections, but queries go nowhere.
+    let send_udp_to = |port: u16| {
+        let patch = serde_json::json!([
+            { "op": "test", "path": "/spec/ports/0/protocol", "value": "UDP" },
+            { "op": "replace", "path": "/spec/ports/0/targetPort", "value": port },
+        ]);
+        shared.cluster.kubectl(&[
+            "patch",
+            "-nkube-system",
+            "service/kube-dns",
+            "--type=json",
+            "-p",
+            &patch.to_string(),
+        ])
+    };
+    send_udp_to(9)?;
+    let outcome = wait::until("the check of DNS fails", TIMEOUT, || fails("dns", WORKER));
+    send_udp_to(53).and(outcome)?;
+    client.text(&["health", "--wait"]).map(drop)
 }
 
 fn service(client: &Client, machine: &str, name: &str) -> Result<Value> {

@@ -238,7 +238,11 @@ pub(crate) struct Refused {
 
 /// Whether the machine's version lacks the request. Not for requests that name a service.
 pub(crate) fn is_unknown_verb(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<Refused>().is_some_and(|refused| refused.status == StatusCode::NOT_FOUND)
+    has_status(error, StatusCode::NOT_FOUND)
+}
+
+pub(crate) fn has_status(error: &anyhow::Error, status: StatusCode) -> bool {
+    error.downcast_ref::<Refused>().is_some_and(|refused| refused.status == status)
 }
 
 /// A machine with an older version refuses requests and settings that it does not know. Released versions name

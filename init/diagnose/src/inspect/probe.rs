@@ -46,7 +46,10 @@ pub(super) fn one(check: &Check) -> ProbeResult {
         Check::Ping { host } => resolve(host).and_then(|host| ping(host, &mut fastest)),
         Check::Route { host } => resolve(host).and_then(route),
         Check::Mtu { host } => resolve(host).and_then(mtu),
-        Check::Dns { name } => names(name.as_deref()),
+        Check::Dns { name, server: None } => names(name.as_deref(), dns::servers()),
+        Check::Dns { name, server: Some(server) } => {
+            resolve(server).and_then(|it| names(name.as_deref(), vec![it]))
+        }
         Check::Tcp { host, port } => {
             connect(host, *port).map(|(_, took)| format!("connected in {}", ms(took)))
         }
@@ -154,9 +157,9 @@ fn largest(most: usize, passes: impl Fn(usize) -> bool) -> Option<usize> {
     Some(good)
 }
 
-fn names(name: Option<&str>) -> Outcome {
+fn names(name: Option<&str>, servers: Vec<IpAddr>) -> Outcome {
     let (mut texts, mut is_good) = (Vec::new(), true);
-    for server in dns::servers() {
+    for server in servers {
         let answer = match (dns::ask((server, 53).into(), name.unwrap_or("localhost")), name) {
             (Ok(dns::Answer::None), _) => Err("does not answer".to_owned()),
             (Ok(_), None) => Ok("answers".to_owned()),
