@@ -9,7 +9,6 @@ use node::{initiator, logind, member};
 use node_common::process::{self, Outcome};
 use platform::{devices, guest, kernel_settings};
 use provision::{config, enrol};
-use runtime::health;
 use services::pki;
 use update::install;
 
@@ -19,7 +18,6 @@ static HOST: disk::Host = disk::Host {
     has_config_disk: config::is_on_a_disk,
     catch_up: |source, stale| update::replica::catch_up(source, stale).map_err(|error| error.to_string()),
     has_passed_trial: update::replica::has_passed_trial,
-    is_up: || health::services().is_ok_and(|services| health::waiting(&services).is_empty()),
 };
 
 fn find(name: &str) -> Option<fn() -> Outcome> {

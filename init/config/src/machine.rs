@@ -449,13 +449,6 @@ impl Cluster {
         self.machines.iter().filter(move |machine| machine.parts.contains(&part))
     }
 
-    /// Whether the API is behind a load balancer of somebody else, as far as the config shows.
-    pub fn has_foreign_endpoint(&self) -> bool {
-        let is_endpoint =
-            |machine: &Machine| machine.parts.contains(&Part::Lb) || self.endpoint.is_at(machine);
-        self.endpoint.virtual_address.is_none() && !self.machines.iter().any(is_endpoint)
-    }
-
     /// The part of the machines that share the VIP.
     pub fn sharing_part(&self) -> Part {
         if self.with_part(Part::Lb).next().is_some() { Part::Lb } else { Part::ControlPlane }

@@ -56,18 +56,15 @@ pub fn run() -> Result<(), ClusterAgentError> {
     let Some(plane) = config.parts.control_plane.clone() else {
         return Err(ClusterAgentError::Role(config.header.role));
     };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(ClusterAgentError::Runtime)?;
     let notifier = RefCell::new(Notifier::from_environment());
     let mut joining = Joining::new(&config, &plane, &notifier).map_err(ClusterAgentError::Authority)?;
     let (cluster, waiting) = (config.cluster.clone(), joining.waiting.clone());
     let mut upkeep = Upkeep::new(config, plane, &notifier);
-    runtime.block_on(async {
+    node_http::block_on(async {
         tokio::join!(joining.serve(), upkeep.serve(), pools::task::serve(&cluster, &waiting))
-    });
-    Ok(())
+    })
+    .map(drop)
+    .map_err(ClusterAgentError::Runtime)
 }
 
 struct Upkeep<'a> {

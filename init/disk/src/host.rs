@@ -4,9 +4,8 @@ use std::path::Path;
 
 use machine_config::admission::Binding;
 use machine_config::{MachineConfig, PlainConfig};
-use node_common::control::message::{Answer, Order, Request, ShutdownKind};
-use node_common::control::{CONTROL, client};
-use node_common::{files, paths};
+use node_common::control::message::{Order, ShutdownKind};
+use runtime::{health, machine};
 
 /// The machine that STATE belongs to, and whether it is this machine.
 type Owner = Option<(Binding, bool)>;
@@ -22,24 +21,19 @@ pub struct Host {
     pub catch_up: fn(&Path, &Path) -> Result<bool, String>,
     /// Whether the boot loader on this disk would not return to an older system. True if the disk has no system.
     pub has_passed_trial: fn(&Path) -> bool,
-    /// Whether all services are ready.
-    pub is_up: fn() -> bool,
 }
 
 /// The running config, without secrets.
 pub(crate) fn config() -> Result<PlainConfig, String> {
-    let text = files::read_text(paths::MACHINE_REDACTED.as_ref(), node_api::limits::CONFIG_BYTES_MAX as u64);
-    PlainConfig::parse(&text.map_err(|error| error.to_string())?)
-        .map_err(|error| format!("reading {}: {error}", paths::MACHINE_REDACTED))
+    machine::load_plain().map_err(|error| error.to_string())
 }
 
 /// Returns only if PID 1 refuses, with the reason.
 pub(crate) fn shut_down(kind: ShutdownKind, reason: String) -> String {
-    match client::ask(Path::new(CONTROL), &Request::Do(Order::Shutdown { kind, reason, now: false })) {
-        Ok(Answer::Refused(why)) => why,
-        Ok(_) => loop {
+    match health::order(Order::Shutdown { kind, reason, now: false }) {
+        Ok(()) => loop {
             std::thread::park();
         },
-        Err(error) => error.to_string(),
+        Err(why) => why,
     }
 }

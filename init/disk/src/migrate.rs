@@ -13,6 +13,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use node_common::files;
+use runtime::health;
 use sha2::{Digest as _, Sha256};
 
 use crate::early::Early;
@@ -54,7 +55,8 @@ fn is_pending(disks: &SystemDisks) -> bool {
 
 /// Returns the text for `slipway status`, once the running version has proved itself.
 pub(crate) fn announce(host: &Host, disks: &SystemDisks) -> Result<Option<String>, StorageError> {
-    let is_proven = || disks.paths().take(1).all(host.has_passed_trial) && (host.is_up)();
+    let is_up = || health::services().is_ok_and(|services| services.iter().all(health::is_ready));
+    let is_proven = || disks.paths().take(1).all(host.has_passed_trial) && is_up();
     if !is_pending(disks) || !(Path::new(ANNOUNCED).exists() || is_proven()) {
         return Ok(None);
     }

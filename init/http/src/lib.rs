@@ -5,14 +5,22 @@ pub mod server;
 mod url;
 
 use std::io;
+use std::pin::{Pin, pin};
 
 pub use client::{Body, Connection, HttpError, Server, Stream, body, read};
 pub use url::connect;
 
 /// Runs a future on this thread. Does not wait for a name lookup that the future has given up.
 pub fn block_on<T>(future: impl Future<Output = T>) -> io::Result<T> {
+    let mut output = None;
+    run(pin!(async { output = Some(future.await) }))?;
+    output.ok_or_else(|| io::ErrorKind::Interrupted.into())
+}
+
+/// Not generic, so that `init` has one copy of the scheduler.
+fn run(future: Pin<&mut dyn Future<Output = ()>>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let output = runtime.block_on(future);
+    runtime.block_on(future);
     runtime.shutdown_background();
-    Ok(output)
+    Ok(())
 }

@@ -112,12 +112,12 @@ fn neighbour(host: IpAddr) -> Option<Vec<u8>> {
         IpAddr::V4(host) => NeighbourAddress::Inet(host),
         IpAddr::V6(host) => NeighbourAddress::Inet6(host),
     });
-    let all: Vec<_> =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?.block_on(async {
-            let (connection, netlink, _) = rtnetlink::new_connection().ok()?;
-            tokio::spawn(connection);
-            netlink.neighbours().get().execute().try_collect().await.ok()
-        })?;
+    let all: Vec<_> = node_http::block_on(async {
+        let (connection, netlink, _) = rtnetlink::new_connection().ok()?;
+        tokio::spawn(connection);
+        netlink.neighbours().get().execute().try_collect().await.ok()
+    })
+    .ok()??;
     all.into_iter()
         .filter(|entry| entry.attributes.contains(&wanted))
         .flat_map(|entry| entry.attributes)

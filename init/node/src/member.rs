@@ -68,7 +68,7 @@ struct Agent {
 
 /// Returns only an error.
 pub fn run() -> io::Result<()> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+    node_http::block_on(async {
         let (mut agent, mut notifier) = (Agent::default(), Notifier::from_environment());
         let (mut failures, mut is_ready) = (0_u32, false);
         loop {

@@ -48,11 +48,7 @@ fn io(doing: &'static str) -> impl Fn(io::Error) -> KeepalivedError {
 
 /// Returns after SIGTERM, or if keepalived has ended by itself.
 pub(super) fn run(settings: &Settings) -> Result<(), KeepalivedError> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(io("starting the runtime"))?;
-    runtime.block_on(async {
+    node_http::block_on(async {
         let (connection, netlink, _) = rtnetlink::new_connection().map_err(io("opening a netlink socket"))?;
         tokio::spawn(connection);
         remove(&netlink, settings.address).await?;
@@ -60,6 +56,7 @@ pub(super) fn run(settings: &Settings) -> Result<(), KeepalivedError> {
         remove(&netlink, settings.address).await?;
         outcome
     })
+    .map_err(io("starting the runtime"))?
 }
 
 async fn remove(netlink: &Handle, addresses: Dual<IpAddr>) -> Result<(), AddressError> {

@@ -35,7 +35,6 @@ pub enum PlanError {
     OutsidePool(Ipv4Addr),
 }
 
-pub const DEFAULT_ROUTE: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0));
 /// The minimum of RFC 791.
 const MTU_MIN: u16 = 576;
 

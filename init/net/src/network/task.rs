@@ -67,16 +67,13 @@ enum Phase {
 
 fn serve(config: PlainConfig, phase: Phase) -> Result<(), NetworkAgentError> {
     let start = |doing| move |source| NetworkAgentError::Start { doing, source };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(start("starting the runtime"))?;
-    runtime.block_on(async {
+    node_http::block_on(async {
         let links = Links::open().map_err(start("opening a netlink socket"))?;
         let (networks, notifier) = (Networks::of(&config.network), Notifier::from_environment());
         let record = Record { complete: None, ..Record::read() };
         Agent { phase, config, networks, links, record, notifier }.serve().await
     })
+    .map_err(start("starting the runtime"))?
 }
 
 struct Agent {

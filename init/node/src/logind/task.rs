@@ -40,11 +40,8 @@ pub enum LogindError {
 }
 
 pub fn run() -> Result<(), LogindError> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|source| LogindError::Io { doing: "starting the runtime", source })?;
-    runtime.block_on(serve())
+    node_http::block_on(serve())
+        .map_err(|source| LogindError::Io { doing: "starting the runtime", source })?
 }
 
 async fn serve() -> Result<(), LogindError> {

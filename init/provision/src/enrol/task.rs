@@ -53,14 +53,15 @@ pub fn run(host: &'static Host) -> Result<(), EnrolError> {
     let arguments = arguments::parse(&cmdline).or_else(|| arguments::parse(&disk::boot_arguments()?));
     let platform = Platform::from_cmdline(&cmdline);
     let mut notifier = Notifier::from_environment();
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(EnrolError::Runtime)?;
-    let outcome = match (arguments, platform) {
-        (Some(Ok(arguments)), _) => runtime.block_on(enrol(host, &arguments, &mut notifier)),
-        (Some(Err(error)), _) => Err(error.into()),
-        (None, Some(platform)) => runtime.block_on(user_data::fetch(platform, &cmdline, &mut notifier)),
-        (None, None) => runtime.block_on(waiting::wait(host, Stage::BeforeStorage, &mut notifier)),
-    };
+    let outcome = node_http::block_on(async {
+        match (arguments, platform) {
+            (Some(Ok(arguments)), _) => enrol(host, &arguments, &mut notifier).await,
+            (Some(Err(error)), _) => Err(error.into()),
+            (None, Some(platform)) => user_data::fetch(platform, &cmdline, &mut notifier).await,
+            (None, None) => waiting::wait(host, Stage::BeforeStorage, &mut notifier).await,
+        }
+    })
+    .map_err(EnrolError::Runtime)?;
     if let Err(error) = &outcome {
         notifier.problem(&error.to_string());
     }
