@@ -35,10 +35,7 @@ macro_rules! targets {
     };
 }
 
-targets! {
-    authenticode control dhcp dhcpv6 disk disk_formats dns http iso9660 netboot notify overlay
-    pipe reply request spec tang vip_connections
-}
+targets! { authenticode control dhcp dhcpv6 disk disk_formats dns http iso9660 netboot notify overlay pipe reply request spec tang vip_connections }
 
 #[cfg(test)]
 mod tests {

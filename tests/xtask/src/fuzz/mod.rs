@@ -66,13 +66,13 @@ pub fn run(args: &Args) -> Result<Counts> {
     }
     let mut counts = Counts::default();
     println!(
-        "{:<10} {:>11} {:>9} {:>7} {:>9} {:>6}",
+        "{:<15} {:>11} {:>9} {:>7} {:>9} {:>6}",
         "target", "inputs", "per s", "edges", "features", "corpus"
     );
     for name in chosen {
         let files = TargetFiles::new(name)?;
         let report = files.fuzz(&program, args)?;
-        println!("{name:<10} {report}");
+        println!("{name:<15} {report}");
         match files.crash()? {
             Some(input) => {
                 counts.failed += 1;
