@@ -82,6 +82,9 @@ struct Upkeep<'a> {
 
 impl<'a> Upkeep<'a> {
     fn new(config: MachineConfig, plane: ControlPlaneConfig, notifier: &'a RefCell<Notifier>) -> Self {
+        if let Err(error) = files::remove(Path::new(paths::APPLIED_KEYS)) {
+            tracing::warn!(%error, "removing the report of the previous run");
+        }
         let refusals = Vec::new();
         let extras = Extras::new(&config, &plane);
         Self {
@@ -213,6 +216,11 @@ impl<'a> Upkeep<'a> {
         }
         if !encryption::complete(api, self.config.header.machine.as_str(), keys).await? {
             return Ok(false);
+        }
+        let numbers = serde_json::to_vec(&keys.numbers()).unwrap_or_default();
+        if let Err(error) = files::replace(Path::new(paths::APPLIED_KEYS), &numbers, 0o644) {
+            // Clients then read the status text.
+            tracing::warn!(%error, "reporting the encryption keys");
         }
         self.has_encryption_keys = true;
         match self.refusal_problem() {
