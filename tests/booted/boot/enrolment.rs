@@ -12,7 +12,7 @@ use e2e::terminal::Terminal;
 use e2e::{commands, expect, shared, wait};
 use libtest_mimic::Trial;
 
-const WAITING: &[&str] = &["enrol: ", "waiting for a config at"];
+const WAITING: &[&str] = &["waiting for a config at"];
 const EMULATED: Duration = Duration::from_mins(15);
 
 pub fn trials() -> Vec<Trial> {
@@ -36,7 +36,7 @@ fn shown(line: &str) -> Result<(&str, &str)> {
 /// Uses the last code on the console.
 fn enrol(setup: &Setup, machine: &Machine<'_>, options: &[&str]) -> Result<String> {
     let console = machine.console()?;
-    let (address, code) = shown(console.lines().rfind(|line| line.contains(WAITING[1])).context("no code")?)?;
+    let (address, code) = shown(console.lines().rfind(|line| line.contains(WAITING[0])).context("no code")?)?;
     apply(setup, &[&["--enrol", &format!("lb1={address},{code}")], options].concat())
 }
 
@@ -78,7 +78,9 @@ fn refusals() -> Result<()> {
     ensure!(network.contains("10.77.0.50/24") && !network.contains("10.77.0.10/"), "{network}");
     enrol(setup, machine, &[]).context("repeating the command")?;
     machine.order("kill").and_then(|()| machine.order("start"))?;
-    machine.wait_for_line(&["machine: up"], 1).map(drop)
+    machine.wait_for_line(&["machine: up"], 1)?;
+    ensure!(machine.console()?.matches(WAITING[0]).count() == 1, "an enrolled machine shows a code");
+    Ok(())
 }
 
 fn after_reset() -> Result<()> {
@@ -129,7 +131,7 @@ fn three_servers(from_stick: bool) -> Result<()> {
     println!("{}", terminal.lines().join("\n").trim_end());
     ensure!(status.success(), "slipway cluster apply ended with {status}");
     for name in names.iter().filter(|_| from_stick) {
-        cluster.wait_for_line(name, &["install: ", "the medium can be removed"], 0, EMULATED)?;
+        cluster.wait_for_line(name, &["the medium can be removed"], 0, EMULATED)?;
     }
     println!("{}", cli::run(["health", "--cluster", &directory, "--wait"])?);
     Ok(())

@@ -103,6 +103,8 @@ pub(super) async fn wait(
                 sleep(POLL).await;
             }
         }
+        // PID 1 keeps showing the last status of a service that has ended.
+        notifier.status("no longer waits for enrolment");
         sleep(REPLY_DELAY).await;
     };
     select(pin!(serving), pin!(leasing)).await;
