@@ -119,7 +119,8 @@ impl SignedHeader {
     /// # Errors
     /// If it is invalid, or the update too large.
     pub fn parse(&self) -> Result<Header, UpdateError> {
-        let header = Header { components: self.components(), ..serde_json::from_str(&self.text)? };
+        let header =
+            Header { components: self.components(), ..serde_json::from_slice(self.text.as_bytes())? };
         if header.blocks() > BLOCKS_MAX { Err(UpdateError::TooLarge) } else { Ok(header) }
     }
 

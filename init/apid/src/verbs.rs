@@ -299,7 +299,7 @@ impl Api {
 
     async fn config(&self) -> Result<Option<Config>, ApiError> {
         self.read_host(|host| {
-            let applied_keys = serde_json::from_str(&host.text(paths::APPLIED_KEYS)).ok();
+            let applied_keys = serde_json::from_slice(host.text(paths::APPLIED_KEYS).as_bytes()).ok();
             Some(Config { applied_keys, ..config::parse(&host.text(paths::MACHINE_REDACTED))? })
         })
         .await
@@ -381,7 +381,7 @@ impl Api {
             load: self.read_host(|host| host.load()).await?,
             pressure: self.read_host(|host| host.pressure()).await?,
             config_serial: config.map(|config| config.serial),
-            config_trial: serde_json::from_str(&trial).ok(),
+            config_trial: serde_json::from_slice(trial.as_bytes()).ok(),
             next_event,
         })
     }

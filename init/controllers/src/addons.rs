@@ -48,7 +48,7 @@ pub(super) fn objects(addons: &BTreeMap<String, toml::Table>) -> (Vec<Value>, Ve
 
 /// Inserts the settings. Objects that need a setting without a value are left out.
 fn render(file: &str, settings: &toml::Table) -> Result<Vec<Value>, serde_json::Error> {
-    let file: AddonFile = serde_json::from_str(file)?;
+    let file: AddonFile = serde_json::from_slice(file.as_bytes())?;
     let mut values = file.settings;
     for (name, value) in settings {
         values.insert(name.clone(), serde_json::to_value(value)?);
@@ -104,7 +104,7 @@ pub(super) fn unpack(manifests: &Manifests) -> Result<Vec<Value>, String> {
     let mut text = String::new();
     let mut decoder = GzDecoder::new(packed.as_slice()).take(MANIFESTS_MAX);
     decoder.read_to_string(&mut text).map_err(|error| failed(&error))?;
-    serde_json::from_str(&text).map_err(|error| failed(&error))
+    serde_json::from_slice(text.as_bytes()).map_err(|error| failed(&error))
 }
 
 #[cfg(test)]

@@ -47,11 +47,11 @@ impl Host {
 
     pub fn disk_health(&self) -> BTreeMap<String, DiskHealth> {
         let text = self.read(disk_requests::HEALTH.trim_start_matches('/'));
-        text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+        text.and_then(|text| serde_json::from_slice(text.as_bytes()).ok()).unwrap_or_default()
     }
 
     pub fn disk_layers(&self) -> node_api::reply::DiskLayers {
-        serde_json::from_str(&self.text(disk_requests::LAYERS)).unwrap_or_default()
+        serde_json::from_slice(self.text(disk_requests::LAYERS).as_bytes()).unwrap_or_default()
     }
 
     /// Sorted.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use kube::objects::{Metadata, Object as Found};
+use kube::objects::Metadata;
 use kube::{Api, ApiError};
 use machine_config::MachineConfig;
 use machine_config::machine::ControlPlaneConfig;
@@ -98,13 +98,11 @@ impl Extras {
         if is_unused || before.is_newer_than(self.serial, self.built) {
             return Ok(self.problems.clone());
         }
-        let found = stored.map(serde_json::from_value::<Found>).transpose().map_err(|error| {
-            ApiError::Malformed { request: format!("GET {}", applied::PATH), why: error.to_string() }
-        })?;
         let mut pass = Pass {
             api,
             record: Applied { serial: self.serial, built: self.built, ..before.clone() },
-            resource_version: found.and_then(|found| found.metadata.resource_version),
+            resource_version: stored
+                .and_then(|it| it["metadata"]["resourceVersion"].as_str().map(str::to_owned)),
             saved: before,
             discovery: Discovery::default(),
             wanted: self.base.clone(),

@@ -101,7 +101,7 @@ pub(super) fn run(
 }
 
 fn percent(line: &str) -> Option<u64> {
-    let report: Value = serde_json::from_str(line).ok()?;
+    let report: Value = serde_json::from_slice(line.as_bytes()).ok()?;
     let number = |name: &str| report[name].as_str()?.parse::<u64>().ok();
     number("device_bytes")?.saturating_mul(100).checked_div(number("device_size")?)
 }

@@ -80,6 +80,7 @@ impl Server {
     }
 
     pub(super) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        serde_json::from_str(&self.text(path).await?).map_err(|error| format!("reading {path}: {error}"))
+        serde_json::from_slice(self.text(path).await?.as_bytes())
+            .map_err(|error| format!("reading {path}: {error}"))
     }
 }
