@@ -1,4 +1,4 @@
-//! Fuzz targets for all parsers of untrusted bytes. `cargo xtask fuzz` runs them.
+//! Fuzz targets for parsers of untrusted bytes. `cargo xtask fuzz` runs them.
 //!
 //! `corpus/` contains inputs of earlier runs.
 

@@ -53,7 +53,7 @@ enum Task {
     Conformance(conformance::Args),
     /// Break the service core in the ways of tests/mutants.toml, to see whether its tests notice
     Mutants(mutants::Args),
-    /// Fuzz all parsers of untrusted bytes
+    /// Fuzz parsers of untrusted bytes
     Fuzz(fuzz::Args),
     /// Run random kills and restarts on one machine for half an hour
     Soak(soak::Args),

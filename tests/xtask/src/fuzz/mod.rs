@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: fuzzes all parsers of untrusted bytes with libFuzzer.
+//! `cargo xtask fuzz`: fuzzes parsers of untrusted bytes with libFuzzer.
 //!
 //! New inputs are collected in `target/fuzz/corpus`. A small selection goes to `tests/fuzz/corpus`, which the unit tests read.
 
