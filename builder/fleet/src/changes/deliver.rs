@@ -201,6 +201,9 @@ impl Cluster<'_> {
                     fail(name, format!("keeps config {serial}, because the change has stopped"));
                 }
                 Some(serial) if Some(&serial) > serials.get(name) => fail(name, behind(serial)),
+                Some(serial) if self.enrolled.contains(&machine.name) => {
+                    say(name, Ok(format!("enrolled with config {serial}")))
+                }
                 Some(serial) => say(name, Ok(has_already(serial))),
                 None if let Err(outside @ OutsideLab::Machine { .. }) = &fleet.target.find(name)?.address => {
                     say(name, Ok(format!("{outside}: it gets its config when a lab boots it")));
