@@ -154,7 +154,7 @@ async fn dns(fleet: &Fleet) -> Result<String> {
 pub(crate) async fn dns_answers(target: &Target, machine: &Machine, cluster: &Cluster) -> Result<()> {
     let (host, name) =
         (cluster.dns_service_address().to_string(), format!("kubernetes.default.svc.{}", cluster.domain));
-    let query = Check::Dns { name: Some(name.clone()), server: Some(host.clone()) };
+    let query = Check::Lookup { name: name.clone(), server: host.clone() };
     let results = match probe::run(target, machine, vec![query]).await {
         // Versions before 0.4.0 can only connect. The Service leads to pods that pass their readiness probe.
         Err(error) if has_status(&error, StatusCode::BAD_REQUEST) => {

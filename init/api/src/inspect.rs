@@ -22,12 +22,9 @@ wire! {
         /// Whether the largest packet of the link reaches the host
         Mtu { host: String },
         /// Asks each name server. Without a name, any answer is a success
-        Dns {
-            name: Option<String>,
-            /// Asks only the name server with this address. Versions before 0.4.0 refuse it
-            #[serde(default, skip_serializing_if = "Option::is_none")]
-            server: Option<String>,
-        },
+        Dns { name: Option<String> },
+        /// Asks the name server with this address. Since 0.4.0
+        Lookup { name: String, server: String },
         Tcp { host: String, port: u16 },
         /// Verifies the certificate with the CAs that the machine knows
         Tls { host: String, port: u16 },

@@ -82,7 +82,7 @@ fn check(kind: Kind, text: &str) -> Result<Check> {
         (Kind::Ping, _) => Check::Ping { host },
         (Kind::Route, _) => Check::Route { host },
         (Kind::Mtu, _) => Check::Mtu { host },
-        (Kind::Dns, _) => Check::Dns { name: Some(host), server: None },
+        (Kind::Dns, _) => Check::Dns { name: Some(host) },
     })
 }
 

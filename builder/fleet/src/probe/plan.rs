@@ -31,7 +31,7 @@ pub struct Planned {
 
 pub(super) fn checks(cluster: &Cluster, from: &str, networks: &Networks<'_>) -> Vec<Planned> {
     let endpoint = Check::Tcp { host: cluster.endpoint.host.clone(), port: cluster.endpoint.port };
-    let own = [Check::Links {}, Check::Dns { name: None, server: None }, endpoint];
+    let own = [Check::Links {}, Check::Dns { name: None }, endpoint];
     let mut found: Vec<Planned> = own.map(|check| Planned { to: None, check, is_pod_network: false }).into();
     let Some(at) = cluster.machines.iter().position(|machine| machine.name.as_str() == from) else {
         return found;

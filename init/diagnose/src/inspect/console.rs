@@ -55,8 +55,7 @@ pub(super) fn watch(mut notifier: Notifier) {
         let answers = observe();
         pause = if answers.is_cut_off() { RETRY } else { INTERVAL };
         if answers.is_suspect() {
-            let [links, dns] =
-                [Check::Links {}, Check::Dns { name: None, server: None }].map(|it| probe::one(&it).text);
+            let [links, dns] = [Check::Links {}, Check::Dns { name: None }].map(|it| probe::one(&it).text);
             match answers.is_cut_off() {
                 true => notifier.problem(&format!("cut off: {}", answers.describe(&links, &dns))),
                 false => notifier.status(&answers.describe(&links, &dns)),

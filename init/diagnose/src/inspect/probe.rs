@@ -46,10 +46,8 @@ pub(super) fn one(check: &Check) -> ProbeResult {
         Check::Ping { host } => resolve(host).and_then(|host| ping(host, &mut fastest)),
         Check::Route { host } => resolve(host).and_then(route),
         Check::Mtu { host } => resolve(host).and_then(mtu),
-        Check::Dns { name, server: None } => names(name.as_deref(), dns::servers()),
-        Check::Dns { name, server: Some(server) } => {
-            resolve(server).and_then(|it| names(name.as_deref(), vec![it]))
-        }
+        Check::Dns { name } => names(name.as_deref(), dns::servers()),
+        Check::Lookup { name, server } => resolve(server).and_then(|it| names(Some(name), vec![it])),
         Check::Tcp { host, port } => {
             connect(host, *port).map(|(_, took)| format!("connected in {}", ms(took)))
         }
