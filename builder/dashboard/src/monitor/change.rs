@@ -51,7 +51,7 @@ mod tests {
         let lease = |holder: Option<&str>, machines: &str, renewed: &str| {
             serde_json::from_value(json!({
                 "metadata": { "annotations": { "slipway-machines": machines } },
-                "spec": { "holderIdentity": holder, "renewTime": renewed },
+                "spec": { "holderIdentity": holder, "renewTime": format!("2026-12-01T12:00:0{renewed}.000000Z") },
             }))
             .unwrap()
         };
