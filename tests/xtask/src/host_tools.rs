@@ -10,8 +10,9 @@ use nix::unistd::geteuid;
 use crate::run::{cargo, command, loud, target_dir};
 
 /// Programs that have another name than their package.
-const PACKAGES: [(&str, &str); 14] = [
+const PACKAGES: [(&str, &str); 15] = [
     ("blkid", "util-linux"),
+    ("cryptsetup", "cryptsetup-bin"),
     ("dd", "coreutils"),
     ("debugfs", "e2fsprogs"),
     ("e2fsck", "e2fsprogs"),

@@ -12,8 +12,18 @@ use crate::counts::Counts;
 use crate::run::{component, loud, slipway};
 
 /// Unit tests compare our results with those of these programs.
-pub const PROGRAMS: [&str; 9] =
-    ["cpio", "e2fsck", "mkfs.btrfs", "mkfs.vfat", "mkfs.xfs", "nft", "sfdisk", "unshare", "wipefs"];
+pub const PROGRAMS: [&str; 10] = [
+    "cpio",
+    "cryptsetup",
+    "e2fsck",
+    "mkfs.btrfs",
+    "mkfs.vfat",
+    "mkfs.xfs",
+    "nft",
+    "sfdisk",
+    "unshare",
+    "wipefs",
+];
 
 /// Downloads the locked programs that unit tests use. Returns the variables that name them.
 pub fn prepare() -> Result<Vec<(&'static str, PathBuf)>> {
