@@ -19,12 +19,12 @@ pub fn trials() -> Vec<Trial> {
     vec![
         shared::alone("boot::enrolment::a_wrong_code_signer_or_disk_changes_nothing", refusals),
         shared::alone("boot::enrolment::a_reset_machine_is_enrolled_and_encrypted_again", after_reset),
-        shared::alone("boot::enrolment::three_servers_form_a_cluster", || three_servers(false)),
+        shared::alone("boot::enrolment::three_servers_form_a_cluster", three_servers),
     ]
 }
 
 pub fn on_qemu() -> Trial {
-    shared::alone("boot::enrolment::one_stick_installs_three_servers", || three_servers(true))
+    shared::alone("boot::enrolment::one_stick_installs_three_servers", one_stick)
 }
 
 /// The address and the code in a console line.
@@ -100,12 +100,37 @@ fn after_reset() -> Result<()> {
 }
 
 /// The steps of docs/start/first-cluster.md. The operator types the codes.
-fn three_servers(from_stick: bool) -> Result<()> {
-    let description = include_str!("../../../profiles/examples/three.toml")
-        .replace("role = \"single\"", &format!("role = \"single\"\ninstall = {from_stick}"));
-    let boot: &[&str] = if from_stick { &["--boot=usb"] } else { &["--driver=uml"] };
-    let cluster = Cluster::boot_with(&description, &[boot, &["--no-config", "--no-wait"]].concat())?;
-    let (directory, names) = (text(&cluster.files()), ["s1", "s2", "s3"]);
+fn three_servers() -> Result<()> {
+    let description = include_str!("../../../profiles/examples/three.toml");
+    let cluster = Cluster::boot_with(description, &["--driver=uml", "--no-config", "--no-wait"])?;
+    let (directory, line) = (text(&cluster.files()), cluster.wait_for_line("s1", WAITING, 0, EMULATED)?);
+    let (address, code) = shown(&line)?;
+    let only_one = cli::run(["cluster", "apply", &directory, &format!("--enrol=s1={address},{code}")]);
+    expect::error(only_one, "add --enrol for s2, s3")?;
+    type_codes(&cluster, ["s1", "s2", "s3"])?;
+    cli::run(["health", "--cluster", &directory, "--wait"]).map(drop)
+}
+
+/// With load balancers, because three emulated control planes overload two cores.
+fn one_stick() -> Result<()> {
+    let third = "\n[[machine]]\nname = \"lb3\"\nrole = \"lb\"\naddress = \"10.77.0.12\"\n";
+    let description = [include_str!("../../../profiles/examples/ha.toml"), third].concat();
+    let options = ["--boot=usb", "--no-config", "--no-wait", "--only=lb1", "--only=lb2", "--only=lb3"];
+    let cluster =
+        Cluster::boot_with(&description.replace("role = \"lb\"", "role = \"lb\"\ninstall = true"), &options)?;
+    let names = ["lb1", "lb2", "lb3"];
+    type_codes(&cluster, names)?;
+    for name in names {
+        ensure!(cluster.console(name)?.contains("the medium can be removed"), "{name} is not installed");
+        cluster.power("kill", name)?;
+    }
+    cluster.power("start", "lb1")?;
+    cluster.wait_for_line("lb1", &["verified on /dev/vda"], 0, EMULATED)?;
+    cluster.wait_for_line("lb1", &["machine: up"], 1, EMULATED).map(drop)
+}
+
+fn type_codes(cluster: &Cluster, names: [&str; 3]) -> Result<()> {
+    let directory = text(&cluster.files());
     let (mut options, mut codes) = (Vec::new(), Vec::new());
     for name in names {
         let line = cluster.wait_for_line(name, WAITING, 0, EMULATED)?;
@@ -114,8 +139,6 @@ fn three_servers(from_stick: bool) -> Result<()> {
         options.push(format!("--enrol={name}={address}"));
         codes.push(code.to_owned());
     }
-    let only_one = cli::run(["cluster", "apply", &directory, &format!("{},{}", options[0], codes[0])]);
-    expect::error(only_one, "add --enrol for s2, s3")?;
     let mut terminal =
         Terminal::start(&["cluster", "apply", &directory, &options[0], &options[1], &options[2]])?;
     // The first code is that of another server.
@@ -130,9 +153,5 @@ fn three_servers(from_stick: bool) -> Result<()> {
     let status = terminal.end(EMULATED)?;
     println!("{}", terminal.lines().join("\n").trim_end());
     ensure!(status.success(), "slipway cluster apply ended with {status}");
-    for name in names.iter().filter(|_| from_stick) {
-        cluster.wait_for_line(name, &["the medium can be removed"], 0, EMULATED)?;
-    }
-    println!("{}", cli::run(["health", "--cluster", &directory, "--wait"])?);
     Ok(())
 }
